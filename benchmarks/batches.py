@@ -38,7 +38,7 @@ class Comparison:
         """The operation as requests name it."""
         return self.name if self.items == 1 else f"{KEYSTEAD_TARGET_PREFIX}{self.name}"
 
-    def plaintexts(self) -> list[list[str]]:
+    def make_plaintexts(self) -> list[list[str]]:
         """Return the items of each request."""
         token = SystemRandomness().generate_bytes
         return [
@@ -47,8 +47,8 @@ class Comparison:
         ]
 
 
-SINGLE: Final = Comparison("Encrypt", 1, 32, 10_000, "more than OpenBao")
-BATCH: Final = Comparison("EncryptBatch", 400, 8, 50, "60,000 on two cores; twice OpenBao")
+SINGLE_ITEM_COMPARISON: Final = Comparison("Encrypt", 1, 32, 10_000, "more than OpenBao")
+BATCH_COMPARISON: Final = Comparison("EncryptBatch", 400, 8, 50, "60,000 on two cores; twice OpenBao")
 
 
 def measure(options: Options) -> list[Figure]:
@@ -57,25 +57,25 @@ def measure(options: Options) -> list[Figure]:
         request_signer = make_root_signer(service)
         key = create_key(request_signer)
         figures = []
-        for comparison in (SINGLE, BATCH):
-            plaintexts = comparison.plaintexts()
+        for comparison in (SINGLE_ITEM_COMPARISON, BATCH_COMPARISON):
+            plaintexts = comparison.make_plaintexts()
             path, requests = f"transit/encrypt/{openbao.KEY}", [make_keystead_body(key, items) for items in plaintexts]
             their_requests = [openbao.build_request(port, path, make_openbao_body(items)) for items in plaintexts]
             measured = {comparison.name: _ServerResults(), f"OpenBao, {comparison.name}": _ServerResults()}
             for _ in range(options.rounds):
                 mine, other = measured.values()
-                other.add(comparison, port, their_requests, options.seconds, {"one process": process})
-                mine.add(
+                other.run_load(comparison, port, their_requests, options.seconds, {"one process": process})
+                mine.run_load(
                     comparison,
                     request_signer.port,
-                    request_signer.signed(comparison.target, requests),
+                    request_signer.sign_requests(comparison.target, requests),
                     options.seconds,
                     find_processes(service),
                 )
             ratio = median(map(truediv, mine.rates, other.rates))
             for name, results in measured.items():
                 beside = (ratio, comparison.goal) if results is mine else (None, "")
-                figures += results.figures(name, *beside)
+                figures += results.make_figures(name, *beside)
         return figures
 
 
@@ -86,7 +86,7 @@ class _ServerResults:
         self.rates: list[float] = []
         self._spent: defaultdict[str, list[float]] = defaultdict(list)
 
-    def add(
+    def run_load(
         self,
         what: Comparison,
         port: int,
@@ -98,10 +98,10 @@ class _ServerResults:
         processor = ProcessorTime(processes)
         measured = apply_load(port, requests, seconds, what.connections)
         self.rates.append(measured.rate * what.items)
-        for role, microseconds in processor.microseconds().items():
+        for role, microseconds in processor.read_microseconds().items():
             self._spent[role].append(microseconds / measured.requests / what.items)
 
-    def figures(self, name: str, ratio: float | None, goal: str) -> list[Figure]:
+    def make_figures(self, name: str, ratio: float | None, goal: str) -> list[Figure]:
         """Return the medians."""
         return [
             Figure(name=name, value=median(self.rates), unit="items/s", ratio=ratio, goal=goal),

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-CONNECTIONS = 32
+CONNECTION_COUNT = 32
 
 
 def send_requests(port: int, requests: Sequence[bytes], *, tls: bool = False) -> list[Any]:
@@ -36,7 +36,7 @@ async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | 
         await writer.wait_closed()
 
     async with asyncio.TaskGroup() as tasks:
-        for _ in range(CONNECTIONS):
+        for _ in range(CONNECTION_COUNT):
             tasks.create_task(connection())
     return collected
 

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from benchmarks import floor, openbao
-from benchmarks.batches import SINGLE, make_keystead_body, make_openbao_body
+from benchmarks.batches import SINGLE_ITEM_COMPARISON, make_keystead_body, make_openbao_body
 from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
@@ -16,7 +16,7 @@ from benchmarks.service import create_certificate, create_key, make_root_signer,
 
 TLS_GOAL_BY_CONNECTIONS: Final = {1: 0.7, 4: 1.0, 8: 1.4, 32: 2.0}
 """Keystead's rate as a multiple of OpenBao's."""
-DISTINCT_REQUESTS: Final = 2_000
+DISTINCT_REQUEST_COUNT: Final = 2_000
 KEYSTEAD, OPENBAO, FLOOR = "Keystead", "OpenBao", "floor"
 
 
@@ -44,7 +44,7 @@ def measure(options: Options) -> list[Figure]:
 
 
 def _compare_servers(options: Options, *, tls: bool) -> Iterator[Figure]:
-    plaintexts = replace(SINGLE, distinct_requests=DISTINCT_REQUESTS).plaintexts()
+    plaintexts = replace(SINGLE_ITEM_COMPARISON, distinct_requests=DISTINCT_REQUEST_COUNT).make_plaintexts()
     with (
         create_certificate() as files,
         run_temporary_keystead(certificate=files if tls else ()) as service,
@@ -58,7 +58,9 @@ def _compare_servers(options: Options, *, tls: bool) -> Iterator[Figure]:
         openbao_requests = [openbao.build_request(openbao_port, path, make_openbao_body(items)) for items in plaintexts]
         for connections in TLS_GOAL_BY_CONNECTIONS:
             # Signed again each time, because signatures expire.
-            requests = signer.signed(SINGLE.target, [make_keystead_body(key, items) for items in plaintexts])
+            requests = signer.sign_requests(
+                SINGLE_ITEM_COMPARISON.target, [make_keystead_body(key, items) for items in plaintexts]
+            )
             servers = {
                 KEYSTEAD: Server(signer.port, requests, processes),
                 OPENBAO: Server(openbao_port, openbao_requests, [openbao_process]),
@@ -74,7 +76,7 @@ def _compare_servers(options: Options, *, tls: bool) -> Iterator[Figure]:
 def _run_load(server: Server, connections: int, seconds: float, *, tls: bool) -> Result:
     processor = ProcessorTime({str(process.pid): process for process in server.processes})
     load = apply_load(server.port, server.requests, seconds, connections, tls=tls)
-    return Result(load.rate, load.p50, load.p99, sum(processor.microseconds().values()) / load.requests)
+    return Result(load.rate, load.p50, load.p99, sum(processor.read_microseconds().values()) / load.requests)
 
 
 def _make_figures(rounds: Sequence[Mapping[str, Result]], connections: int, *, tls: bool) -> Iterator[Figure]:

@@ -23,12 +23,12 @@ from tests.acceptance.browser import run_chromium, run_console, wait_until_idle
 from tests.acceptance.console_data import add_day_of_events, format_session_name, generate_requests
 from tests.acceptance.service import Service
 
-_EVENTS: Final = 1_000_000
-_INDEXED_EVENTS: Final = 10_000
+_EVENT_COUNT: Final = 1_000_000
+_INDEXED_EVENT_COUNT: Final = 10_000
 """The view reads only counters and the newest events, and indexing all events would take minutes."""
 _LOCK_TIMEOUT_SECONDS: Final = 60
 _SELECT_ACCOUNT: Final = "SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ?"
-_SHOW_CHART: Final = """() => new Promise((done) => {
+_SHOW_CHART_SCRIPT: Final = """() => new Promise((done) => {
     const finishIfDrawn = () => {
         const total = document.querySelector(".chart ~ .card-foot [role=status], [role=alert]");
         if (total) requestAnimationFrame(() => setTimeout(() => done(total.textContent)));
@@ -48,9 +48,9 @@ def measure(options: Options) -> list[Figure]:
         with run_console(service.environment, service.data.parent) as console, run_chromium() as browser:
             for _ in range(options.rounds):
                 page = browser.new_page()
-                page.goto(console.next_link())
+                page.goto(console.get_sign_in_link())
                 wait_until_idle(page)
-                for name, seconds in _measure_chart(page, service.role("events")).items():
+                for name, seconds in _measure_chart(page, service.find_process("events")).items():
                     rounds[name].append(seconds)
                 page.close()
     return [
@@ -64,11 +64,11 @@ def measure(options: Options) -> list[Figure]:
 
 def _fill_index(service: Service, key_arns: Sequence[str]) -> list[Figure]:
     """Index some events and only count the others, and return the sizes of an event and of a counter."""
-    modules = add_day_of_events(service, key_arns, _INDEXED_EVENTS)
+    modules = add_day_of_events(service, key_arns, _INDEXED_EVENT_COUNT)
     dice = random.Random(1)  # noqa: S311 - repeatable traffic
     with closing(sqlite3.connect(service.data / "events" / "index.sqlite", timeout=_LOCK_TIMEOUT_SECONDS)) as database:
         for module in modules:
-            requests = generate_requests(dice, key_arns, (_EVENTS - _INDEXED_EVENTS) // len(modules))
+            requests = generate_requests(dice, key_arns, (_EVENT_COUNT - _INDEXED_EVENT_COUNT) // len(modules))
             changes = Counter(
                 Counted(
                     moment // TIME_SLOT_DURATION_MS, arn, role, operation, has_error, format_session_name(role, session)
@@ -82,7 +82,7 @@ def _fill_index(service: Service, key_arns: Sequence[str]) -> list[Figure]:
         database.execute("PRAGMA wal_checkpoint")
         sizes = dict(database.execute("SELECT name, pgsize FROM dbstat WHERE aggregate = TRUE"))
         (counters,) = database.execute("SELECT count(*) FROM counters").fetchone()
-    event_bytes = sum(sizes[name] for name in ("uses", "uses_by_number", "attributes")) / _INDEXED_EVENTS
+    event_bytes = sum(sizes[name] for name in ("uses", "uses_by_number", "attributes")) / _INDEXED_EVENT_COUNT
     return [
         Figure(name="index size of an event", value=event_bytes, unit="bytes"),
         Figure(name="size of a counter", value=sizes["counters"] / counters, unit="bytes"),
@@ -93,9 +93,9 @@ def _measure_chart(page: Page, event_reader: psutil.Process) -> dict[str, float]
     """Open the Events view; raises RuntimeError unless it shows all events."""
     processor = ProcessorTime({str(child.pid): child for child in psutil.Process().children(recursive=True)})
     begun = time.perf_counter()
-    total = page.evaluate(_SHOW_CHART)
-    seconds, microseconds = time.perf_counter() - begun, processor.microseconds()
-    if not total.startswith(f"{_EVENTS:,} events"):
+    total = page.evaluate(_SHOW_CHART_SCRIPT)
+    seconds, microseconds = time.perf_counter() - begun, processor.read_microseconds()
+    if not total.startswith(f"{_EVENT_COUNT:,} events"):
         raise RuntimeError(f"the console shows: {total}")
     return {
         "chart of a day with a million events": seconds,

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from benchmarks import openbao
-from benchmarks.batches import SINGLE, make_keystead_body, make_openbao_body
+from benchmarks.batches import SINGLE_ITEM_COMPARISON, make_keystead_body, make_openbao_body
 from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
@@ -56,7 +56,7 @@ def _measure_on_cores(cores: Cores, options: Options, *, tls: bool) -> Iterator[
         openbao.run_server(tls=tls, cores=cores.number) as (port, process),
     ):
         request_signer = make_root_signer(service)
-        key, plaintexts = create_key(request_signer), SINGLE.plaintexts()
+        key, plaintexts = create_key(request_signer), SINGLE_ITEM_COMPARISON.make_plaintexts()
         their_requests = [
             openbao.build_request(port, f"transit/encrypt/{openbao.KEY}", make_openbao_body(items))
             for items in plaintexts
@@ -67,8 +67,8 @@ def _measure_on_cores(cores: Cores, options: Options, *, tls: bool) -> Iterator[
                 their_results.append(
                     _run_load(cores, CONNECTIONS_PER_CORE, port, their_requests, options, [process], tls=tls)
                 )
-                our_requests = request_signer.signed(
-                    SINGLE.target, [make_keystead_body(key, items) for items in plaintexts]
+                our_requests = request_signer.sign_requests(
+                    SINGLE_ITEM_COMPARISON.target, [make_keystead_body(key, items) for items in plaintexts]
                 )
                 our_results.append(
                     _run_load(cores, CONNECTIONS_PER_CORE, request_signer.port, our_requests, options, family, tls=tls)
@@ -99,7 +99,7 @@ def _run_load(
     processor = ProcessorTime({str(process.pid): process for process in processes})
     threads = max(1, cores.number // 4) if cores.size == 1 else 1
     measured = apply_load(port, requests, options.seconds, connections * cores.number, tls=tls, threads=threads)
-    spent = processor.microseconds()
+    spent = processor.read_microseconds()
     busiest: defaultdict[str, float] = defaultdict(float)
     for process in processes:
         used = spent[str(process.pid)] / 1e6 / measured.seconds / cores.size * 100

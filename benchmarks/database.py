@@ -23,7 +23,7 @@ def measure(options: Options) -> list[Figure]:
     with (
         running_server("fsync=on") as server,
         run_temporary_keystead() as sqlite,
-        run_temporary_keystead("--database", server.url(server.new_database())) as postgresql,
+        run_temporary_keystead("--database", server.format_url(server.create_database())) as postgresql,
     ):
         services = {SQLITE: sqlite, POSTGRESQL: postgresql}
         keys: dict[str, list[str]] = {name: [] for name in services}

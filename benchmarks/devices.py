@@ -17,9 +17,9 @@ from benchmarks.signed import Signer
 from tests.acceptance.domain_operator import MODULES
 from tests.simulators.soft_hsm import LIBRARY, configure_hardware_modules
 
-MEMORY: Final = "all keys in memory"
-DOMAIN_KEYS: Final = "domain keys in devices"
-ALL_KEYS: Final = "customer's key in devices too"
+IN_MEMORY_LABEL: Final = "all keys in memory"
+DOMAIN_KEYS_IN_DEVICES_LABEL: Final = "domain keys in devices"
+ALL_KEYS_IN_DEVICES_LABEL: Final = "customer's key in devices too"
 
 
 def measure(options: Options) -> list[Figure]:
@@ -32,14 +32,19 @@ def measure(options: Options) -> list[Figure]:
         with run_temporary_keystead() as plain, run_temporary_keystead(*arguments, environment=environment) as hardware:
             in_memory, in_devices = make_root_signer(plain), make_root_signer(hardware)
             keys: dict[str, tuple[Signer, str]] = {
-                MEMORY: (in_memory, create_key(in_memory)),
-                DOMAIN_KEYS: (in_devices, create_key(in_devices)),
-                ALL_KEYS: (in_devices, create_key(in_devices, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm")),
+                IN_MEMORY_LABEL: (in_memory, create_key(in_memory)),
+                DOMAIN_KEYS_IN_DEVICES_LABEL: (in_devices, create_key(in_devices)),
+                ALL_KEYS_IN_DEVICES_LABEL: (
+                    in_devices,
+                    create_key(in_devices, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm"),
+                ),
             }
             rounds = [
                 {
                     name: apply_load(
-                        request_signer.port, request_signer.signed("Encrypt", make_encrypt_bodies(key)), options.seconds
+                        request_signer.port,
+                        request_signer.sign_requests("Encrypt", make_encrypt_bodies(key)),
+                        options.seconds,
                     )
                     for name, (request_signer, key) in keys.items()
                 }
@@ -50,7 +55,11 @@ def measure(options: Options) -> list[Figure]:
 
 def _make_figures(name: str, rounds: list[dict[str, LoadResult]]) -> list[Figure]:
     """Return the medians of a load, and of its ratios to the one in memory."""
-    ratio = None if name == MEMORY else median([loads[name].rate / loads[MEMORY].rate for loads in rounds])
+    ratio = (
+        None
+        if name == IN_MEMORY_LABEL
+        else median([loads[name].rate / loads[IN_MEMORY_LABEL].rate for loads in rounds])
+    )
     return [
         Figure(name=name, value=median([loads[name].rate for loads in rounds]), unit="req/s", ratio=ratio),
         Figure(name=f"{name}, p99", value=median([loads[name].p99 for loads in rounds]), unit="ms"),

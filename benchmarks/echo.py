@@ -19,7 +19,7 @@ from keystead.transport.http.server import HttpServer
 Message: TypeAlias = MutableMapping[str, Any]
 
 UVICORN: Final = "uvicorn"
-OURS: Final = "ours"
+KEYSTEAD_SERVER: Final = "ours"
 CONTENT_TYPE: Final = "application/x-amz-json-1.1"
 
 
@@ -58,7 +58,7 @@ def main(server: str, port: int) -> None:
     """Serve on a local port."""
     request_long_scheduler_slices()
     with socket.create_server(("127.0.0.1", port), backlog=256) as listener:
-        if server == OURS:
+        if server == KEYSTEAD_SERVER:
             run_event_loop(HttpServer(echo_on_front_end_server, HostClock()).serve(listener))
         else:
             config = uvicorn.Config(

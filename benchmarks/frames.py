@@ -30,9 +30,9 @@ from keystead.transport.unix import UnixNetwork
 from tests.simulators.session_modules import SessionDomain, SessionModule
 from tests.simulators.simulated_host import SeededRandomness
 
-ITEMS = 200_000
-NEGOTIATIONS = 200
-FRAMES = 20_000
+ITEM_COUNT = 200_000
+NEGOTIATION_COUNT = 200
+FRAME_COUNT = 20_000
 CONCURRENCIES = (1, 32, 256)
 RESPONSE_BODY = (
     b'{"CiphertextBlob":"' + b"A" * 300 + b'","KeyId":"' + b"k" * 75 + b'","EncryptionAlgorithm":"SYMMETRIC_DEFAULT"}'
@@ -52,7 +52,7 @@ def respond(item: EncodedWorkItem) -> WorkItemResult:
 
 
 async def _serve(domain: SessionDomain, address: str, stop: int, report: int) -> None:
-    listener = await domain.module(0, SystemRandomness(), respond).listen(UnixNetwork(), address)
+    listener = await domain.start_module(0, SystemRandomness(), respond).listen(UnixNetwork(), address)
     stopped = asyncio.Event()
 
     def handle_command() -> None:
@@ -94,7 +94,7 @@ async def _measure(domain: SessionDomain, address: str, module_time: Callable[[]
     await pool.wait_until_ready()
     rows: list[Figure] = []
     for concurrency in CONCURRENCIES:
-        items = ITEMS // 10 if concurrency == 1 else ITEMS
+        items = ITEM_COUNT // 10 if concurrency == 1 else ITEM_COUNT
         await _submit_all(pool, concurrency, items // 20)
         begun, operator, module = time.perf_counter(), time.process_time(), module_time()
         await _submit_all(pool, concurrency, items)
@@ -122,25 +122,25 @@ def _negotiate_session(domain: SessionDomain, module: SessionModule, greeting: G
 def _measure_session_costs() -> list[Figure]:
     """Compare the cost of opening a session with that of validating a request in it."""
     domain = _make_domain()
-    module = domain.module(0, SystemRandomness())
-    greeting = module.greeting()
+    module = domain.start_module(0, SystemRandomness())
+    greeting = module.make_greeting()
     begun = time.process_time()
-    session, *_ = [_negotiate_session(domain, module, greeting) for _ in range(NEGOTIATIONS)]
+    session, *_ = [_negotiate_session(domain, module, greeting) for _ in range(NEGOTIATION_COUNT)]
     negotiated = time.process_time()
     connection = ModuleSideConnection(greeting)
     route = ConnectionIdentity.from_greeting(greeting, bytes(16))
     sender = create_client_endpoint(session.key.view, route).sender
     attach = Attach(session.operator, session.operator_key_token, bytes(16))
-    owner, key = module.opened(session.operator_key_token)
+    owner, key = module.open_operator_key_token(session.operator_key_token)
     connection.attach_session(attach, owner, key, domain.clock.now())
-    frames = [sender.seal(bytes(1024)) for _ in range(FRAMES)]
+    frames = [sender.seal(bytes(1024)) for _ in range(FRAME_COUNT)]
     ready = time.process_time()
     for frame in frames:
         connection.open(frame, module.operators, domain.clock.now())
     validated = time.process_time()
     return [
-        Figure(name="negotiate a session, both ends", value=(negotiated - begun) / NEGOTIATIONS * 1e6, unit="us"),
-        Figure(name="validate a request of 1 KiB", value=(validated - ready) / FRAMES * 1e6, unit="us"),
+        Figure(name="negotiate a session, both ends", value=(negotiated - begun) / NEGOTIATION_COUNT * 1e6, unit="us"),
+        Figure(name="validate a request of 1 KiB", value=(validated - ready) / FRAME_COUNT * 1e6, unit="us"),
     ]
 
 

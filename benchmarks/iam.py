@@ -17,7 +17,7 @@ import msgspec
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from benchmarks.load import CONNECTIONS, apply_load
+from benchmarks.load import CONNECTION_COUNT, apply_load
 from benchmarks.path import make_encrypt_bodies
 from benchmarks.report import Figure, Options
 from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
@@ -28,9 +28,9 @@ from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.request_quotas import DEFAULT_RATES, IAM_CHANGES_QUOTA
 from tests.acceptance.service import Service
 
-POLICY_RESOURCES: Final = 12
+RESOURCES_PER_POLICY: Final = 12
 """With this many resources in each user's policy, the account is also close to its quota of bytes."""
-DIFFERENT_REQUESTS: Final = 2_000
+DISTINCT_REQUEST_COUNT: Final = 2_000
 LOAD_SECONDS: Final = 2
 RETRY_DELAY_SECONDS: Final = 0.5
 """The mean delay of an AWS SDK before its first retry."""
@@ -53,18 +53,18 @@ def _measure_with_quota(options: Options, label: str, rate: float, goal: str = "
     with run_temporary_keystead("--identity", "--identity-port", "0", "--request-quota", quota) as service:
         root = make_root_signer(service)
         _fill_account(service)
-        plaintexts = make_encrypt_bodies(create_key(root))[:DIFFERENT_REQUESTS]
+        plaintexts = make_encrypt_bodies(create_key(root))[:DISTINCT_REQUEST_COUNT]
         change_account = partial(_change_account, service, root, change_seconds, has_quota=rate < inf)
         for turn in range(max(1, round(options.seconds * options.rounds / LOAD_SECONDS))):
-            requests = root.signed("Encrypt", plaintexts)
-            for connections in (1, CONNECTIONS):
+            requests = root.sign_requests("Encrypt", plaintexts)
+            for connections in (1, CONNECTION_COUNT):
                 for is_changed in (False, True)[:: -1 if turn % 2 else 1]:
                     with change_account() if is_changed else nullcontext():
                         p99[connections, is_changed].append(
                             apply_load(root.port, requests, LOAD_SECONDS, connections).p99
                         )
     figures = [Figure(name=f"CreateUser or DeleteUser {label}", value=median(change_seconds) * 1000, unit="ms")]
-    for connections in (1, CONNECTIONS):
+    for connections in (1, CONNECTION_COUNT):
         idle, changed = p99[connections, False], p99[connections, True]
         name, ratio = f"Encrypt on {connections} connections, p99", median(map(truediv, changed, idle))
         figures.append(Figure(name=name, value=median(idle), unit="ms"))
@@ -80,7 +80,7 @@ def _fill_account(service: Service) -> None:
         account, users = credentials.identities[0].account, []
         for number in range(USER.max_per_account - 1):
             resources = [
-                f"arn:aws:s3:::reports-of-team-{number:04}/quarter-{part:02}/*" for part in range(POLICY_RESOURCES)
+                f"arn:aws:s3:::reports-of-team-{number:04}/quarter-{part:02}/*" for part in range(RESOURCES_PER_POLICY)
             ]
             policy = msgspec.json.encode({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": resources}})
             key = credentials.generate_access_key("AKIA")

@@ -29,9 +29,9 @@ from tests.acceptance.kmip_setup import KMIP_OPTIONS, KmipClientFiles, add_clien
 from tests.certificates import create_localhost_certificate
 from tests.cluster.control_plane import run_background_process
 
-_FEW_OBJECTS: Final = 100
+_SMALL_OBJECT_COUNT: Final = 100
 _CONNECTION_COUNTS: Final = (1, 16)
-_CREATING_CONNECTIONS: Final = 16
+_SETUP_CONNECTION_COUNT: Final = 16
 _SETUP_QUOTA: Final = ("--request-quota", "KmipChanges=inf")
 """At the default quota, creating 100,000 objects would take 17 minutes."""
 _SUCCESS: Final = ttlv.encode(ttlv.build_enumeration_item(Tag.RESULT_STATUS, 0))
@@ -55,18 +55,20 @@ def measure(options: Options) -> list[Figure]:
             for name in ("few", "many")
         )
         pykmip, single = (stack.enter_context(_run_pykmip(Path(folder) / name, few)) for name in ("pykmip", "single"))
-        baseline = f"PyKMIP, {_FEW_OBJECTS} objects"
+        baseline = f"PyKMIP, {_SMALL_OBJECT_COUNT} objects"
         loads = {
-            baseline: (pykmip, _create_objects(pykmip, _FEW_OBJECTS)),
+            baseline: (pykmip, _create_objects(pykmip, _SMALL_OBJECT_COUNT)),
             "PyKMIP, 1 object": (single, _create_objects(single, 1)),
-            f"Keystead, {_FEW_OBJECTS} objects": (few, _create_objects(few, _FEW_OBJECTS)),
-            f"Keystead, {_FEW_OBJECTS} in use of {options.keys:,}": (many, _create_objects(many, options.keys)),
+            f"Keystead, {_SMALL_OBJECT_COUNT} objects": (few, _create_objects(few, _SMALL_OBJECT_COUNT)),
+            f"Keystead, {_SMALL_OBJECT_COUNT} in use of {options.keys:,}": (many, _create_objects(many, options.keys)),
         }
         rates: dict[tuple[str, int], list[float]] = defaultdict(list)
         for _ in range(options.rounds):
             for connections in _CONNECTION_COUNTS:
                 for name, (files, exchanges) in loads.items():
-                    rates[name, connections].append(uvloop.run(_load(files, exchanges, connections, options.seconds)))
+                    rates[name, connections].append(
+                        uvloop.run(_measure_pair_rate(files, exchanges, connections, options.seconds))
+                    )
     return [
         Figure(
             name=f"{name}, {connections} at a time",
@@ -96,31 +98,35 @@ def _create_objects(files: KmipClientFiles, count: int) -> list[_Exchange]:
     """Create named keys, and return the requests for up to 100 that are spread over all of them."""
 
     def create_batch(first: int) -> list[str]:
-        mask = kmip.attribute("Cryptographic Usage Mask", 12)
+        mask = kmip.make_attribute("Cryptographic Usage Mask", 12)
         numbers = range(first, min(first + MAX_BATCH_ITEMS, count))
-        items = [kmip.create(mask, kmip.attribute("Name", f"key-{n}"), item_id=b"%d" % n) for n in numbers]
+        items = [
+            kmip.make_create_item(mask, kmip.make_attribute("Name", f"key-{n}"), item_id=b"%d" % n) for n in numbers
+        ]
         with KmipClient(files, V1_0) as client:
             results = client.send(*items)
         if results[-1].reason is not None:
             raise RuntimeError(results[-1].message)
         return [kmip.read_identifiers(result.payload)[0] for result in results]
 
-    with ThreadPoolExecutor(_CREATING_CONNECTIONS) as threads:
+    with ThreadPoolExecutor(_SETUP_CONNECTION_COUNT) as threads:
         identifiers = [key for batch in threads.map(create_batch, range(0, count, MAX_BATCH_ITEMS)) for key in batch]
-    numbers = range(0, count, max(1, count // _FEW_OBJECTS))[:_FEW_OBJECTS]
+    numbers = range(0, count, max(1, count // _SMALL_OBJECT_COUNT))[:_SMALL_OBJECT_COUNT]
     return [_build_exchange(f"key-{number}", identifiers[number]) for number in numbers]
 
 
 def _build_exchange(name: str, identifier: str) -> _Exchange:
-    filters = kmip.attribute("Object Type", ObjectType.SYMMETRIC_KEY), kmip.attribute("Name", name)
+    filters = kmip.make_attribute("Object Type", ObjectType.SYMMETRIC_KEY), kmip.make_attribute("Name", name)
     return _Exchange(
-        kmip.encode_request(kmip.operation(Operation.LOCATE, *filters), version=V1_0),
-        kmip.encode_request(kmip.operation(Operation.GET, kmip.identify(identifier)), version=V1_0),
-        ttlv.encode(kmip.identify(identifier)),
+        kmip.encode_request(kmip.make_batch_item(Operation.LOCATE, *filters), version=V1_0),
+        kmip.encode_request(kmip.make_batch_item(Operation.GET, kmip.make_unique_identifier(identifier)), version=V1_0),
+        ttlv.encode(kmip.make_unique_identifier(identifier)),
     )
 
 
-async def _load(files: KmipClientFiles, exchanges: Sequence[_Exchange], connections: int, seconds: float) -> float:
+async def _measure_pair_rate(
+    files: KmipClientFiles, exchanges: Sequence[_Exchange], connections: int, seconds: float
+) -> float:
     """Return the pairs per second on connections that are already open; raises RuntimeError if a request fails."""
     context, pending = create_tls_context(files), cycle(exchanges)
     streams = [await asyncio.open_connection(files.host, files.port, ssl=context) for _ in range(connections)]

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-CONNECTIONS: Final = 32
+CONNECTION_COUNT: Final = 32
 SCRIPT: Final = Path(__file__).with_name("load.lua")
 
 
@@ -43,7 +43,7 @@ def apply_load(
     port: int,
     requests: Sequence[bytes],
     seconds: float,
-    connections: int = CONNECTIONS,
+    connections: int = CONNECTION_COUNT,
     *,
     tls: bool = False,
     threads: int = 1,

@@ -25,7 +25,7 @@ def measure(options: Options) -> list[Figure]:
         empty = _measure_resident_memory(find_processes(service), "no keys", {})
         keys, _ = create_many_keys(request_signer, options.keys)
         bodies = [{"KeyId": key, "Plaintext": "a2V5c3RlYWQ="} for key in keys[:: max(1, len(keys) // _USED_KEY_COUNT)]]
-        apply_load(request_signer.port, request_signer.signed("Encrypt", bodies), options.seconds)
+        apply_load(request_signer.port, request_signer.sign_requests("Encrypt", bodies), options.seconds)
         return empty + _measure_resident_memory(find_processes(service), f"{len(keys):,} keys", GOALS)
 
 
@@ -36,7 +36,7 @@ def create_many_keys(request_signer: Signer, number: int) -> tuple[list[str], fl
     while len(keys) < number:
         # Each portion is signed just before it is sent, because signatures expire after five minutes.
         portion = range(min(_KEYS_PER_BATCH, number - len(keys)))
-        requests = request_signer.signed("CreateKey", [{"Description": str(index)} for index in portion])
+        requests = request_signer.sign_requests("CreateKey", [{"Description": str(index)} for index in portion])
         begun = time.monotonic()
         made = send_requests(request_signer.port, requests)
         seconds += time.monotonic() - begun

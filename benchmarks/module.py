@@ -34,7 +34,7 @@ def build_frames(front_end: FrontEnd, action: str, size: int, count: int) -> lis
         "Decrypt": lambda _, blob: {"CiphertextBlob": blob},
     }
     blobs = {
-        key: front_end.answer("Encrypt", {"KeyId": key, "Plaintext": plaintext}, front_end.records[key])[
+        key: front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": plaintext}, front_end.records[key])[
             "CiphertextBlob"
         ]
         for key in keys
@@ -43,7 +43,9 @@ def build_frames(front_end: FrontEnd, action: str, size: int, count: int) -> lis
     for number in range(count):
         chosen = [keys[(number * size + index) % KEY_COUNT] for index in range(size)]
         items = [
-            front_end.item(action, json.dumps(bodies[action](key, blobs[key])).encode(), front_end.records[key])
+            front_end.make_work_item(
+                action, json.dumps(bodies[action](key, blobs[key])).encode(), front_end.records[key]
+            )
             for key in chosen
         ]
         work = pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
@@ -64,7 +66,7 @@ class Sink:
 
 def time_operation(action: str, size: int, operations: int) -> tuple[float, float]:
     """Return operations per second, and processor microseconds per operation."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     vars(domain.hosts[0].module.vault)["_randomness"] = SystemRandomness()  # the seeded source is slow
     front_end = FrontEnd(domain)
     sealed = build_frames(front_end, action, size, operations // size)

@@ -29,7 +29,7 @@ def run_server() -> Iterator[tuple[Signer, psutil.Process, str]]:
                 access_key_id="AKIAIOSFODNN7EXAMPLE",
                 secret_access_key="any",  # noqa: S106, it is not checked
             )
-            (created,) = send_requests(port, signer.signed("CreateKey", [{}]))
+            (created,) = send_requests(port, signer.sign_requests("CreateKey", [{}]))
             yield signer, psutil.Process(process.pid), created["KeyMetadata"]["KeyId"]
         finally:
             process.terminate()

@@ -9,12 +9,12 @@ from benchmarks import echo, moto, sealing
 from benchmarks.client import send_requests
 from benchmarks.ports import find_free_port
 from benchmarks.report import Figure, Options
-from benchmarks.rounds import ECHO, Rounds
+from benchmarks.rounds import ECHO_LABEL, Rounds
 from benchmarks.service import create_key, find_processes, make_root_signer, run_temporary_keystead
 from keystead.primitives.randomness import SystemRandomness
 from tests.acceptance.service import Service
 
-DISTINCT_REQUESTS: Final = 10_000
+DISTINCT_REQUEST_COUNT: Final = 10_000
 """Requests that are signed beforehand and sent in turn, no two alike."""
 STATEMENT_COUNT: Final = 50
 GRANT_COUNT: Final = 200
@@ -42,11 +42,13 @@ def measure(options: Options) -> list[Figure]:
     with (
         run_temporary_keystead() as service,
         echo.run_server(echo.UVICORN, port) as echoing,
-        echo.run_server(echo.OURS, our_port) as our_echo,
+        echo.run_server(echo.KEYSTEAD_SERVER, our_port) as our_echo,
     ):
         request_signer = make_root_signer(service)
         key_id = create_key(request_signer)
-        sealed = send_requests(request_signer.port, request_signer.signed("Encrypt", make_encrypt_bodies(key_id)))
+        sealed = send_requests(
+            request_signer.port, request_signer.sign_requests("Encrypt", make_encrypt_bodies(key_id))
+        )
         loads = {
             "Encrypt": make_encrypt_bodies(key_id),
             "Decrypt": make_decrypt_bodies([answer["CiphertextBlob"] for answer in sealed]),
@@ -57,20 +59,20 @@ def measure(options: Options) -> list[Figure]:
             ),
         }
         for _ in range(options.rounds):
-            echoed = request_signer.signed("Encrypt", loads["Encrypt"])
-            rounds.load(ECHO, port, echoed, {"one process": echoing})
-            rounds.load("echo on our server", our_port, echoed, {"one process": our_echo})
+            echoed = request_signer.sign_requests("Encrypt", loads["Encrypt"])
+            rounds.run_load(ECHO_LABEL, port, echoed, {"one process": echoing})
+            rounds.run_load("echo on our server", our_port, echoed, {"one process": our_echo})
             for operation, bodies in loads.items():
-                rounds.load(
+                rounds.run_load(
                     operation,
                     request_signer.port,
-                    request_signer.signed(operation.split(",")[0], bodies),
+                    request_signer.sign_requests(operation.split(",")[0], bodies),
                     find_processes(service),
                 )
     with moto.run_server() as (request_signer, process, key_id):
-        requests = request_signer.signed("Encrypt", make_encrypt_bodies(key_id))
-        rounds.load("moto's server, Encrypt", request_signer.port, requests, {"one process": process})
-    return [*rounds.figures(), sealing.measure(min(options.seconds, 1.0))]
+        requests = request_signer.sign_requests("Encrypt", make_encrypt_bodies(key_id))
+        rounds.run_load("moto's server, Encrypt", request_signer.port, requests, {"one process": process})
+    return [*rounds.make_figures(), sealing.measure(min(options.seconds, 1.0))]
 
 
 def create_key_with_long_policy(service: Service, *unconditionally: str) -> str:
@@ -104,7 +106,7 @@ def make_encrypt_bodies(key_id: str, **members: object) -> list[dict[str, Any]]:
     token = SystemRandomness().generate_bytes
     return [
         {"KeyId": key_id, "Plaintext": b64encode(token(PLAINTEXT_BYTES)).decode()} | members
-        for _ in range(DISTINCT_REQUESTS)
+        for _ in range(DISTINCT_REQUEST_COUNT)
     ]
 
 
@@ -117,5 +119,5 @@ def make_data_key_bodies(key_id: str) -> list[dict[str, Any]]:
     """Return GenerateDataKey requests, each with its own encryption context."""
     return [
         {"KeyId": key_id, "KeySpec": "AES_256", "EncryptionContext": {"number": str(number)}}
-        for number in range(DISTINCT_REQUESTS)
+        for number in range(DISTINCT_REQUEST_COUNT)
     ]

@@ -21,8 +21,8 @@ from keystead.identifiers import AccountId, root_arn
 ACCOUNT = AccountId("111122223333")
 KEY = f"arn:aws:kms:eu-central-1:{ACCOUNT}:key/1234abcd-12ab-34cd-56ef-1234567890ab"
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/alice"
-ROUNDS = 2_000
-REPEATS = 10
+ROUNDS_PER_TIMING = 2_000
+TIMING_COUNT = 10
 
 
 def measure(_options: Options) -> list[Figure]:
@@ -101,11 +101,11 @@ def _compile_statements(statements: list[dict[str, object]]) -> CompiledPolicy:
 
 
 def _measure_microseconds(work: Callable[[], object]) -> float:
-    return min(_time_rounds(work) for _ in range(REPEATS)) / ROUNDS * 1e6
+    return min(_time_rounds(work) for _ in range(TIMING_COUNT)) / ROUNDS_PER_TIMING * 1e6
 
 
 def _time_rounds(work: Callable[[], object]) -> float:
     started = time.perf_counter()
-    for _ in range(ROUNDS):
+    for _ in range(ROUNDS_PER_TIMING):
         work()
     return time.perf_counter() - started

@@ -13,7 +13,7 @@ class ProcessorTime:
         self._processes = processes
         self._before = {name: _read_cpu_seconds(process) for name, process in processes.items()}
 
-    def microseconds(self) -> dict[str, float]:
+    def read_microseconds(self) -> dict[str, float]:
         """Return each process's time so far."""
         return {
             name: (_read_cpu_seconds(process) - self._before[name]) * 1e6 for name, process in self._processes.items()

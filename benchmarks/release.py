@@ -23,7 +23,7 @@ def measure(options: Options) -> list[Figure]:
             packed.extractall(Path(folder))  # noqa: S202 - likewise
         engines: Mapping[str, Callable[[], tuple[str, ...]]] = {
             "SQLite": tuple,
-            "PostgreSQL": lambda: ("--database", server.url(server.new_database())),
+            "PostgreSQL": lambda: ("--database", server.format_url(server.create_database())),
         }
         figures = []
         for engine, build_arguments in engines.items():

@@ -20,17 +20,17 @@ from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
 from benchmarks.service import create_key, find_processes, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
-from tests.acceptance.service import Service, keystead
-from tests.simulators.web_tokens import key_set, signed_token
+from tests.acceptance.service import Service, run_keystead_command
+from tests.simulators.web_tokens import make_key_set, make_signed_token
 
 ACCOUNT_ARN_PREFIX: Final = "arn:aws:iam::000000000000"
 ROLE_ARN: Final = f"{ACCOUNT_ARN_PREFIX}:role/worker"
 ISSUER: Final = "login.example.com"
 SUBJECT: Final = "system:serviceaccount:payments:worker"
 ALLOW_ALL_KEYS: Final = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
-SIGN: Final = "Sign, P-256"
-BY_USER: Final = "Encrypt, under a user"
-DISTINCT_REQUESTS: Final = 2_000
+SIGN_LABEL: Final = "Sign, P-256"
+USER_ENCRYPT_LABEL: Final = "Encrypt, under a user"
+DISTINCT_REQUEST_COUNT: Final = 2_000
 """Requests that are signed beforehand and sent in turn."""
 
 
@@ -53,13 +53,13 @@ def measure(options: Options) -> list[Figure]:
     rates, spent = defaultdict(list), defaultdict(list)
     with run_temporary_keystead("--identity", "--identity-port", "0") as service:
         loads = _prepare_loads(service)
-        roles = find_processes(service) | {"identity service": service.role("identity")}
+        roles = find_processes(service) | {"identity service": service.find_process("identity")}
         for turn in range(round(options.seconds * options.rounds)):
             for name in list(loads)[:: -1 if turn % 2 else 1]:
                 requests, processor = loads[name].requests(), ProcessorTime(roles)
                 measured = apply_load(loads[name].port, requests, 1)
                 rates[name].append(measured.rate)
-                spent[name].append(sum(processor.microseconds().values()) / measured.requests)
+                spent[name].append(sum(processor.read_microseconds().values()) / measured.requests)
     figures = []
     for name, case in loads.items():
         ratio = median(map(truediv, spent[name], spent[case.baseline]))
@@ -76,33 +76,44 @@ def _prepare_loads(service: Service) -> Mapping[str, LoadCase]:
     at_identity = replace(user, endpoint=service.environment["AWS_ENDPOINT_URL_STS"])
     session = _assume_role(at_identity, root)
     sealing, signing = create_key(root), create_key(root, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
-    plain = make_encrypt_bodies(sealing)[:DISTINCT_REQUESTS]
+    plain = make_encrypt_bodies(sealing)[:DISTINCT_REQUEST_COUNT]
     signed = {"KeyId": signing, "Message": b64encode(bytes(64)).decode(), "SigningAlgorithm": "ECDSA_SHA_256"}
     now = int(time.time())
     claims = {"iss": f"https://{ISSUER}", "aud": "keystead", "sub": SUBJECT, "iat": now, "exp": now + 86_400}
     by_user, by_token = {"Action": "AssumeRole"}, {"Action": "AssumeRoleWithWebIdentity"}
-    by_token["WebIdentityToken"] = signed_token(claims)
+    by_token["WebIdentityToken"] = make_signed_token(claims)
     return {
-        SIGN: LoadCase(
-            port=root.port, requests=lambda: user.signed("Sign", [signed] * DISTINCT_REQUESTS), baseline=SIGN
+        SIGN_LABEL: LoadCase(
+            port=root.port,
+            requests=lambda: user.sign_requests("Sign", [signed] * DISTINCT_REQUEST_COUNT),
+            baseline=SIGN_LABEL,
         ),
         "AssumeRole": LoadCase(
-            port=at_identity.port, requests=lambda: at_identity.forms(_make_assume_role_forms(by_user)), baseline=SIGN
+            port=at_identity.port,
+            requests=lambda: at_identity.sign_sts_forms(_make_assume_role_forms(by_user)),
+            baseline=SIGN_LABEL,
         ),
         "AssumeRoleWithWebIdentity": LoadCase(
             port=at_identity.port,
-            requests=lambda: at_identity.forms(_make_assume_role_forms(by_token), is_signed=False),
-            baseline=SIGN,
+            requests=lambda: at_identity.sign_sts_forms(_make_assume_role_forms(by_token), is_signed=False),
+            baseline=SIGN_LABEL,
         ),
-        BY_USER: LoadCase(port=root.port, requests=lambda: user.signed("Encrypt", plain), baseline=BY_USER),
+        USER_ENCRYPT_LABEL: LoadCase(
+            port=root.port, requests=lambda: user.sign_requests("Encrypt", plain), baseline=USER_ENCRYPT_LABEL
+        ),
         "Encrypt, under a session": LoadCase(
-            port=root.port, requests=lambda: session.signed("Encrypt", plain), baseline=BY_USER, goal="1"
+            port=root.port,
+            requests=lambda: session.sign_requests("Encrypt", plain),
+            baseline=USER_ENCRYPT_LABEL,
+            goal="1",
         ),
     }
 
 
 def _make_assume_role_forms(by: Mapping[str, str]) -> list[dict[str, str]]:
-    return [{**by, "RoleArn": ROLE_ARN, "RoleSessionName": f"worker-{number}"} for number in range(DISTINCT_REQUESTS)]
+    return [
+        {**by, "RoleArn": ROLE_ARN, "RoleSessionName": f"worker-{number}"} for number in range(DISTINCT_REQUEST_COUNT)
+    ]
 
 
 def _create_user(service: Service, root: Signer) -> Signer:
@@ -118,7 +129,7 @@ def _create_user(service: Service, root: Signer) -> Signer:
         policy, trust, keys = (Path(folder) / name for name in ("policy", "trust", "keys"))
         policy.write_text(json.dumps({"Statement": ALLOW_ALL_KEYS}))
         trust.write_text(json.dumps({"Statement": [by_user, by_token]}))
-        keys.write_text(json.dumps(key_set()))
+        keys.write_text(json.dumps(make_key_set()))
         _run_principal_command(service, "issuer", "put", ISSUER, "--keys", str(keys), "--audience", "keystead")
         _run_principal_command(service, "put", "user/ada", "--policy", str(policy))
         _run_principal_command(service, "put", "role/worker", "--policy", str(policy), "--trust", str(trust))
@@ -127,7 +138,7 @@ def _create_user(service: Service, root: Signer) -> Signer:
 
 
 def _run_principal_command(service: Service, *arguments: str) -> str:
-    ended = keystead("principal", *arguments, "--data", str(service.data))
+    ended = run_keystead_command("principal", *arguments, "--data", str(service.data))
     if ended.returncode:
         raise RuntimeError(ended.stderr)
     return ended.stdout

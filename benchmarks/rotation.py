@@ -26,7 +26,7 @@ GOALS: Final = {
     "Decrypt, p99 during": "at most twice the idle one",
     "coordinator, more after": "flat",
 }
-_FEW_KEYS: Final = 10_000
+_SMALL_KEY_COUNT: Final = 10_000
 """Sixteen front ends on a small machine make keys slowly."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 _SHORT_LOAD_SECONDS: Final = 2.0
@@ -55,7 +55,7 @@ def measure(options: Options) -> list[Figure]:
             for name, requests in loads.items():
                 if not rotating.is_done():
                     during[name].append(apply_load(request_signer.port, requests, _SHORT_LOAD_SECONDS))
-        loaded = rotating.rate()
+        loaded = rotating.compute_rate()
         after = _read_resident_mib(coordinator)
     many = _measure_with_many_modules(options)
     figures = [
@@ -70,7 +70,7 @@ def measure(options: Options) -> list[Figure]:
 def _measure_with_many_modules(options: Options) -> float:
     """Return keys per second with the modules of a large host, however many cores this one has."""
     with run_temporary_keystead("--cores", "32") as service:
-        create_many_keys(make_root_signer(service), min(options.keys, _FEW_KEYS))
+        create_many_keys(make_root_signer(service), min(options.keys, _SMALL_KEY_COUNT))
         return measure_rotation(service)
 
 
@@ -81,7 +81,7 @@ def _prepare_loads(request_signer: Signer, keys: list[str]) -> dict[str, list[by
     ]
     return {
         "Encrypt": sign_encrypt_requests(request_signer, keys),
-        "Decrypt": request_signer.signed("Decrypt", make_decrypt_bodies(blobs)),
+        "Decrypt": request_signer.sign_requests("Decrypt", make_decrypt_bodies(blobs)),
     }
 
 
@@ -89,7 +89,7 @@ def sign_encrypt_requests(request_signer: Signer, keys: list[str]) -> list[bytes
     """Return signed requests to encrypt with a hundred of the keys in turn."""
     used = keys[:: max(1, len(keys) // 100)]
     bodies = [one | {"KeyId": used[index % len(used)]} for index, one in enumerate(make_encrypt_bodies(""))]
-    return request_signer.signed("Encrypt", bodies)
+    return request_signer.sign_requests("Encrypt", bodies)
 
 
 def measure_rotation(service: Service) -> float:
@@ -97,7 +97,7 @@ def measure_rotation(service: Service) -> float:
     rotating = _Rotation(service)
     while not rotating.is_done():
         time.sleep(_POLL_INTERVAL_SECONDS)
-    return rotating.rate()
+    return rotating.compute_rate()
 
 
 class _Rotation:
@@ -115,7 +115,7 @@ class _Rotation:
     def is_done(self) -> bool:
         """Whether every key is rewrapped; records the time when this is first true."""
         if not self._ended:
-            status = self._status()
+            status = self._fetch_status()
             now = time.monotonic()
             if status.stage == "resealing" and self._began is None:
                 self._began, self._first = now, status.done
@@ -124,16 +124,16 @@ class _Rotation:
                 self._send_command(RotationAction.ABORT)
         return bool(self._ended)
 
-    def rate(self) -> float:
+    def compute_rate(self) -> float:
         """Keys per second between the first observed progress and the end."""
         began = self._ended - _POLL_INTERVAL_SECONDS if self._began is None else self._began
         return (self._done - self._first) / (self._ended - began)
 
-    def _status(self) -> RotationStatus:
+    def _fetch_status(self) -> RotationStatus:
         return asyncio.run(fetch_rotation_status(UnixNetwork(), self._address))
 
     def _send_command(self, action: RotationAction) -> None:
-        signed = sign_rotation_command(self._status(), action, self._operator.operator, self._operator.key)
+        signed = sign_rotation_command(self._fetch_status(), action, self._operator.operator, self._operator.key)
         asyncio.run(send_rotation_command(UnixNetwork(), self._address, signed))
 
 

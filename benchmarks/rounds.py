@@ -11,8 +11,8 @@ from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure
 
-ECHO: Final = "bare echo"
-ALL: Final = "all processes"
+ECHO_LABEL: Final = "bare echo"
+ALL_PROCESSES_LABEL: Final = "all processes"
 
 
 class Rounds:
@@ -26,22 +26,24 @@ class Rounds:
         self._values: dict[tuple[str, str], list[float]] = defaultdict(list)
         self._ratios: dict[str, list[float]] = defaultdict(list)
 
-    def load(self, name: str, port: int, requests: Sequence[bytes], processes: Mapping[str, psutil.Process]) -> None:
+    def run_load(
+        self, name: str, port: int, requests: Sequence[bytes], processes: Mapping[str, psutil.Process]
+    ) -> None:
         """Load the port; ``processes`` are the servers by name."""
         processor = ProcessorTime(processes)
         measured = apply_load(port, requests, self._seconds)
-        taken = {role: spent / measured.requests for role, spent in processor.microseconds().items()}
+        taken = {role: spent / measured.requests for role, spent in processor.read_microseconds().items()}
         total = sum(taken.values())
-        if name == ECHO:
+        if name == ECHO_LABEL:
             self._echo = {"rate": measured.rate, "processor": total}
         self._add(name, measured.rate, "req/s", measured.rate / self._echo["rate"])
         self._add(f"{name}, p50", measured.p50, "ms")
         self._add(f"{name}, p99", measured.p99, "ms")
         for role, spent in taken.items():
             self._add(f"{name}, {role}", spent, "us/request")
-        self._add(f"{name}, {ALL}", total, "us/request", total / self._echo["processor"])
+        self._add(f"{name}, {ALL_PROCESSES_LABEL}", total, "us/request", total / self._echo["processor"])
 
-    def figures(self) -> list[Figure]:
+    def make_figures(self) -> list[Figure]:
         """Return the medians."""
         return [
             Figure(

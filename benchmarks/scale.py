@@ -71,7 +71,7 @@ def measure(options: Options) -> list[Figure]:
         figures = _measure_engine("SQLite", Path(folder), ("", ""), None, options)
     with TemporaryDirectory(prefix="keystead-") as folder, running_server() as server:
         process = psutil.Process(int((server.data / "postmaster.pid").read_text().split()[0]))
-        urls = [server.url(server.new_database()) for _ in range(2)]
+        urls = [server.format_url(server.create_database()) for _ in range(2)]
         return figures + _measure_engine("PostgreSQL", Path(folder), urls, process, options)
 
 
@@ -152,7 +152,7 @@ def _prepare_workloads(installation: Installation, number: int) -> dict[str, lis
     }
 
     def time_requests(operation: str, bodies: Sequence[dict[str, str]]) -> float:
-        signed = installation.signer.signed(operation, bodies)
+        signed = installation.signer.sign_requests(operation, bodies)
         begun = time.perf_counter(), _read_cpu_seconds(installation.service, installation.server)
         send_requests(installation.signer.port, signed)
         spent = _read_cpu_seconds(installation.service, installation.server) - begun[1]

@@ -66,11 +66,11 @@ def make_root_signer(service: Service) -> Signer:
 
 def create_key(signer: Signer, **members: str) -> str:
     """Create a key and return its id."""
-    (created,) = send_requests(signer.port, signer.signed("CreateKey", [members]), tls=signer.tls)
+    (created,) = send_requests(signer.port, signer.sign_requests("CreateKey", [members]), tls=signer.tls)
     key_id: str = created["KeyMetadata"]["KeyId"]
     return key_id
 
 
 def find_processes(service: Service) -> dict[str, psutil.Process]:
     """Return the services' processes by their labels."""
-    return {name: service.role(role) for name, role in SERVICES_BY_LABEL.items()}
+    return {name: service.find_process(role) for name, role in SERVICES_BY_LABEL.items()}

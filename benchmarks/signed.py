@@ -33,9 +33,9 @@ class Signer:
         """Whether the endpoint speaks TLS."""
         return self.endpoint.startswith("https:")
 
-    def signed(self, operation: str, bodies: Iterable[Mapping[str, Any]]) -> list[bytes]:
+    def sign_requests(self, operation: str, bodies: Iterable[Mapping[str, Any]]) -> list[bytes]:
         """Return a complete HTTP request for each body."""
-        auth = self._auth("kms")
+        auth = self._make_auth("kms")
         headers = {
             "X-Amz-Target": operation
             if operation.startswith(KEYSTEAD_TARGET_PREFIX)
@@ -44,15 +44,15 @@ class Signer:
         }
         return [self._build_request(auth, headers, json.dumps(body).encode()) for body in bodies]
 
-    def forms(self, forms: Iterable[Mapping[str, str]], *, is_signed: bool = True) -> list[bytes]:
+    def sign_sts_forms(self, forms: Iterable[Mapping[str, str]], *, is_signed: bool = True) -> list[bytes]:
         """Return a complete HTTP request to AWS STS for each form."""
-        auth = self._auth("sts") if is_signed else None
+        auth = self._make_auth("sts") if is_signed else None
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
         return [
             self._build_request(auth, headers, urlencode({**form, "Version": "2011-06-15"}).encode()) for form in forms
         ]
 
-    def _auth(self, service: str) -> SigV4Auth:
+    def _make_auth(self, service: str) -> SigV4Auth:
         credentials = Credentials(self.access_key_id, self.secret_access_key, self.session_token)
         return SigV4Auth(credentials, service, self.region)
 

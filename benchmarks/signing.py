@@ -30,7 +30,7 @@ KEY_GENERATORS: dict[str, Callable[[], Any]] = {
     "ECC_NIST_EDWARDS25519": ed25519.Ed25519PrivateKey.generate,
 }
 ITEMS_PER_FRAME = 32
-FRAMES = 24
+FRAME_COUNT = 24
 GOAL = "at least 80 % of bare"
 
 
@@ -46,11 +46,11 @@ def time_best_round(act: Callable[[], object], times: int, of: int) -> float:
 
 def time_module_signing(spec: str, algorithm: str) -> float:
     """Return processor seconds per Sign in a frame with several."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
-    response = front_end.answer("CreateKey", {"KeySpec": spec, "KeyUsage": "SIGN_VERIFY"})
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
+    response = front_end.call_successfully("CreateKey", {"KeySpec": spec, "KeyUsage": "SIGN_VERIFY"})
     made = KeyId(response["KeyMetadata"]["KeyId"])
     message = base64.b64encode(bytes(64)).decode()
-    front_end.answer(
+    front_end.call_successfully(
         "Sign", {"KeyId": made, "Message": message, "SigningAlgorithm": algorithm}, front_end.records[made]
     )
     body = json.dumps({"KeyId": made, "Message": message, "SigningAlgorithm": algorithm}).encode()
@@ -61,18 +61,20 @@ def time_module_signing(spec: str, algorithm: str) -> float:
                 encode_request_frame(
                     pack_requests_into_frame(
                         [
-                            (front_end.item("Sign", body, front_end.records[made]), voucher)
+                            (front_end.make_work_item("Sign", body, front_end.records[made]), voucher)
                             for _ in range(ITEMS_PER_FRAME)
                         ]
                     )
                 )
             )
-            for _ in range(FRAMES)
+            for _ in range(FRAME_COUNT)
         ]
     )
     vars(front_end.peer.handler)["_channel"] = Sink()
     gc.freeze()
-    return time_best_round(lambda: front_end.peer.handler.on_channel_message(next(frames)), FRAMES, ITEMS_PER_FRAME)
+    return time_best_round(
+        lambda: front_end.peer.handler.on_channel_message(next(frames)), FRAME_COUNT, ITEMS_PER_FRAME
+    )
 
 
 def time_library_signing(spec: str, algorithm: str) -> float:
@@ -83,7 +85,7 @@ def time_library_signing(spec: str, algorithm: str) -> float:
         for _ in range(ITEMS_PER_FRAME):
             key.sign(message, *arguments)
 
-    return time_best_round(sign, FRAMES, ITEMS_PER_FRAME)
+    return time_best_round(sign, FRAME_COUNT, ITEMS_PER_FRAME)
 
 
 def measure(_options: Options) -> list[Figure]:

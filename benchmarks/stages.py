@@ -129,7 +129,7 @@ class Installation:
         randomness = SystemRandomness()
         self._domain = domain = ModuleDomain(1)
         domain.clock.time = time.time_ns() // 1_000_000  # it does not advance; clients sign with the host's clock
-        domain.with_key()
+        domain.install_domain_key()
         module = domain.hosts[0].module
         vars(module.vault)["_randomness"] = randomness  # the seeded source is slow
         credentials = CredentialStore(MemoryDisk(SeededRandomness(0, "disk")), randomness)
@@ -144,7 +144,7 @@ class Installation:
         )
         front_end = domain.operators["front-end"].id, domain.keys["front-end"]
         handover = IdentityStorePeerHandler(credentials, lambda: domain.state, *front_end)
-        vouching = CachingMacKeyProvider({REGION: FixedDomain(domain.state, domain.session("voucher"))})
+        vouching = CachingMacKeyProvider({REGION: FixedDomain(domain.state, domain.negotiate_session("voucher"))})
         self.processes = {
             "authentication": Process(
                 lambda: ClientConnection(
@@ -153,7 +153,7 @@ class Installation:
             ),
             "module": Process(lambda: ModuleHandler(module)),
         }
-        known = FixedDomain(domain.state, domain.session("front-end"))
+        known = FixedDomain(domain.state, domain.negotiate_session("front-end"))
         key, operator = domain.keys["front-end"], domain.operators["front-end"].id
         self._authentication = AuthenticationClient(self.processes["authentication"], "", operator, key)
         identity = OperatorIdentity(operator=operator, key=key)
@@ -182,7 +182,7 @@ class Installation:
         await self._pool.wait_until_ready()
         return running
 
-    def client(self) -> "HttpClient":
+    def connect_client(self) -> "HttpClient":
         """Return a client with its own connection."""
         return HttpClient(Connection(self._common))
 
@@ -226,13 +226,13 @@ async def _measure(rounds: int) -> list[Figure]:
     running = await installation.start()
     access_key_id, secret = installation.access_key
     signer = Signer(endpoint="http://localhost", region=REGION, access_key_id=access_key_id, secret_access_key=secret)
-    created = json.loads(await installation.client().send(*signer.signed("CreateKey", [{}])))
-    requests = signer.signed("Encrypt", make_encrypt_bodies(created["KeyMetadata"]["KeyId"]))
+    created = json.loads(await installation.connect_client().send(*signer.sign_requests("CreateKey", [{}])))
+    requests = signer.sign_requests("Encrypt", make_encrypt_bodies(created["KeyMetadata"]["KeyId"]))
     gc.collect()
     gc.freeze()
     figures = []
     for size in CONCURRENCIES:
-        clients = [installation.client() for _ in range(size)]
+        clients = [installation.connect_client() for _ in range(size)]
         taken = defaultdict(list)
         for number in range(rounds):
             begun = time.process_time()

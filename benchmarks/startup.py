@@ -33,7 +33,7 @@ def measure_downtimes(rounds: int) -> list[Figure]:
         return [
             Figure(
                 name=f"back after kill -9: {name}",
-                value=median(probe.downtime_after_killing(role) for _ in range(rounds)),
+                value=median(probe.kill_and_measure_downtime(role) for _ in range(rounds)),
                 unit="s",
                 goal="under 2 s",
             )

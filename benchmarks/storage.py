@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
-from tests.acceptance.test_storage_service import object_store
+from tests.acceptance.test_storage_service import create_object_store_client
 
 MEBIBYTE: Final = 1024 * 1024
 LARGE_OBJECT_MIB: Final = 64
@@ -29,7 +29,7 @@ def measure(options: Options) -> list[Figure]:
     The loads alternate. Client, service and object store share the processors.
     """
     with run_temporary_keystead("--storage", "--storage-port", "0") as service:
-        own, bare = service.s3(max_pool_connections=CONCURRENCY), object_store(service)
+        own, bare = service.create_s3_client(max_pool_connections=CONCURRENCY), create_object_store_client(service)
         own.create_bucket(Bucket=BUCKET)
         bare.create_bucket(Bucket=f"{BUCKET}-bare")
         buckets = {id(own): BUCKET, id(bare): f"{BUCKET}-bare"}
@@ -73,10 +73,10 @@ def measure(options: Options) -> list[Figure]:
             ratio = median([synced / unsynced for synced, unsynced in rounds])
             value = median([synced for synced, _ in rounds])
             figures.append(Figure(name=f"{name}, against no syncing", value=value, unit=unit, ratio=ratio))
-        before = service.role("storage").memory_info().rss
+        before = service.find_process("storage").memory_info().rss
         own.put_object(Bucket=BUCKET, Key="larger", Body=large * 16)
         _download(own, BUCKET, "larger")
-        grown = (service.role("storage").memory_info().rss - before) / MEBIBYTE
+        grown = (service.find_process("storage").memory_info().rss - before) / MEBIBYTE
         return [
             *figures,
             Figure(name="memory for 1 GiB", value=max(0.0, grown), unit="MiB", goal="no more than before"),

@@ -18,7 +18,7 @@ def choose_repetitions(test: int, soak: int) -> int:
 
 
 @contextmanager
-def fresh_seed() -> Iterator[int]:
+def use_random_seed() -> Iterator[int]:
     """Yield a new random seed, or ``KEYSTEAD_SEED`` if it is set; a failure names the seed."""
     seed = int(os.environ.get("KEYSTEAD_SEED") or SystemRandom().getrandbits(32))
     try:

@@ -22,7 +22,7 @@ class Result(NamedTuple):
     item_id: bytes | None
 
 
-def attribute(name, value, index=0):
+def make_attribute(name, value, index=0):
     """Return an Attribute structure. A custom attribute's value is text."""
     if name not in RULE_BY_ATTRIBUTE_NAME:
         return Attribute(name, ttlv.build_text_item(Tag.ATTRIBUTE_VALUE, value), index).to_item()
@@ -30,15 +30,15 @@ def attribute(name, value, index=0):
     return Attribute(name, standard.value, index).to_item()
 
 
-def identify(identifier):
+def make_unique_identifier(identifier):
     return ttlv.build_text_item(Tag.UNIQUE_IDENTIFIER, identifier)
 
 
-def name_attributes(*names):
+def make_attribute_names(*names):
     return [ttlv.build_text_item(Tag.ATTRIBUTE_NAME, name) for name in names]
 
 
-def operation(number, *fields, item_id=None):
+def make_batch_item(number, *fields, item_id=None):
     """Return a batch item."""
     return ttlv.build_structure_item(
         Tag.BATCH_ITEM,
@@ -48,9 +48,9 @@ def operation(number, *fields, item_id=None):
     )
 
 
-def create(*attributes, bits=256, algorithm=Algorithm.AES, item_id=None):
-    key = attribute("Cryptographic Algorithm", algorithm), attribute("Cryptographic Length", bits)
-    return operation(
+def make_create_item(*attributes, bits=256, algorithm=Algorithm.AES, item_id=None):
+    key = make_attribute("Cryptographic Algorithm", algorithm), make_attribute("Cryptographic Length", bits)
+    return make_batch_item(
         Operation.CREATE,
         ttlv.build_enumeration_item(Tag.OBJECT_TYPE, ObjectType.SYMMETRIC_KEY),
         ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, *key, *attributes),
@@ -58,17 +58,17 @@ def create(*attributes, bits=256, algorithm=Algorithm.AES, item_id=None):
     )
 
 
-def create_key_pair(*public_attributes, bits=2048):
-    key = attribute("Cryptographic Algorithm", Algorithm.RSA), attribute("Cryptographic Length", bits)
-    return operation(
+def make_create_key_pair_item(*public_attributes, bits=2048):
+    key = make_attribute("Cryptographic Algorithm", Algorithm.RSA), make_attribute("Cryptographic Length", bits)
+    return make_batch_item(
         Operation.CREATE_KEY_PAIR,
         ttlv.build_structure_item(Tag.COMMON_TEMPLATE_ATTRIBUTE, *key),
         ttlv.build_structure_item(Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE, *public_attributes),
     )
 
 
-def register(block, material, *attributes):
-    return operation(
+def make_register_item(block, material, *attributes):
+    return make_batch_item(
         Operation.REGISTER,
         ttlv.build_enumeration_item(Tag.OBJECT_TYPE, block.object_type),
         ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, *attributes),
@@ -76,14 +76,14 @@ def register(block, material, *attributes):
     )
 
 
-def revoke(*identifier, code=6):
+def make_revoke_item(*identifier, code=6):
     reason = ttlv.build_structure_item(
         Tag.REVOCATION_REASON, ttlv.build_enumeration_item(Tag.REVOCATION_REASON_CODE, code)
     )
-    return operation(Operation.REVOKE, *map(identify, identifier), reason)
+    return make_batch_item(Operation.REVOKE, *map(make_unique_identifier, identifier), reason)
 
 
-def cipher_parameters(mode, padding=None, *others):
+def make_cipher_parameters(mode, padding=None, *others):
     method = padding and ttlv.build_enumeration_item(Tag.PADDING_METHOD, padding)
     return ttlv.build_structure_item(
         Tag.CRYPTOGRAPHIC_PARAMETERS, ttlv.build_enumeration_item(Tag.BLOCK_CIPHER_MODE, mode), method, *others

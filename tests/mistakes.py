@@ -18,14 +18,14 @@ class Mistake(NamedTuple):
     tests: str
     """The file below ``tests`` in which one fails."""
 
-    def made(self) -> str:
+    def apply_to_source(self) -> str:
         """Return the content of the file with the mistake."""
         content = (SOURCE / "keystead" / self.file).read_text()
         assert content.count(self.right) == 1, f"{self.file} has changed: say where the check is now"
         return content.replace(self.right, self.wrong)
 
 
-def without(file: str, condition: str, tests: str) -> Mistake:
+def make_disabled_condition(file: str, condition: str, tests: str) -> Mistake:
     """Return the mistake that a condition is never true."""
     return Mistake(file, condition, "False", tests)
 
@@ -36,88 +36,108 @@ _CONTEXT = "core/operations/context.py"
 _SIGNATURE = "core/protocols/sigv4/client_signature.py"
 _PROOF = "core/protocols/proof.py"
 _REPLICATION = "core/operations/lifecycle/replication.py"
-_IN_MODULE = "unit/services/security_module/test_signers.py"
-_VECTORS = "vectors/test_proof.py"
-_REGIONS = "simulation/test_replicated_signers.py"
-_ASYMMETRIC = "unit/services/authentication/test_asymmetric_keys.py"
-_DATA_KEYS = "unit/services/security_module/test_data_keys_of_objects.py"
+_MODULE_SIGNER_TESTS = "unit/services/security_module/test_signers.py"
+_PROOF_VECTOR_TESTS = "vectors/test_proof.py"
+_REPLICATED_SIGNER_TESTS = "simulation/test_replicated_signers.py"
+_ASYMMETRIC_KEY_TESTS = "unit/services/authentication/test_asymmetric_keys.py"
+_DATA_KEY_TESTS = "unit/services/security_module/test_data_keys_of_objects.py"
 _SIGNER_MISTAKES = {
     "no signature will do": Mistake(
-        _SIGNERS, "if signers and (signed is None or", "if signers and (signed is not None and", _IN_MODULE
+        _SIGNERS, "if signers and (signed is None or", "if signers and (signed is not None and", _MODULE_SIGNER_TESTS
     ),
     "anybody's signature will do": Mistake(
         _SIGNERS,
         "if signers and (signed is None or signed.signer not in signers)",
         "if signers and not signed",
-        _IN_MODULE,
+        _MODULE_SIGNER_TESTS,
     ),
-    "only the first key is asked": Mistake(_SIGNERS, "for key in keys:", "for key in tuple(keys)[:1]:", _IN_MODULE),
-    "changes need no signature": Mistake(_OPERATION, 'effect != "reading"', 'effect == "use"', _IN_MODULE),
-    "uses need no signature": Mistake(_OPERATION, 'effect != "reading"', 'effect == "change"', _IN_MODULE),
-    "a signer's permission is cached": Mistake(_OPERATION, "not metadata.signers and ", "", _IN_MODULE),
+    "only the first key is asked": Mistake(
+        _SIGNERS, "for key in keys:", "for key in tuple(keys)[:1]:", _MODULE_SIGNER_TESTS
+    ),
+    "changes need no signature": Mistake(_OPERATION, 'effect != "reading"', 'effect == "use"', _MODULE_SIGNER_TESTS),
+    "uses need no signature": Mistake(_OPERATION, 'effect != "reading"', 'effect == "change"', _MODULE_SIGNER_TESTS),
+    "a signer's permission is cached": Mistake(_OPERATION, "not metadata.signers and ", "", _MODULE_SIGNER_TESTS),
     "a new key forgets its signers": Mistake(
-        "core/operations/lifecycle/creation.py", "signers=signers, ", "", _IN_MODULE
+        "core/operations/lifecycle/creation.py", "signers=signers, ", "", _MODULE_SIGNER_TESTS
     ),
     "a successor has no signers": Mistake(
-        "core/operations/lifecycle/named_material.py", ", signers=successor_of.signers", "", _IN_MODULE
+        "core/operations/lifecycle/named_material.py", ", signers=successor_of.signers", "", _MODULE_SIGNER_TESTS
     ),
-    "a later policy names other signers": without(_SIGNERS, "policy.signers != signers", _IN_MODULE),
-    "an alias leads to an ordinary key": Mistake(_SIGNERS, "(destination_signers and set(", "(set(", _IN_MODULE),
+    "a later policy names other signers": make_disabled_condition(
+        _SIGNERS, "policy.signers != signers", _MODULE_SIGNER_TESTS
+    ),
+    "an alias leads to an ordinary key": Mistake(
+        _SIGNERS, "(destination_signers and set(", "(set(", _MODULE_SIGNER_TESTS
+    ),
     "an alias leads to a further signer": Mistake(
-        _SIGNERS, "set(destination_signers) <= set(", "set(destination_signers) & set(", _IN_MODULE
+        _SIGNERS, "set(destination_signers) <= set(", "set(destination_signers) & set(", _MODULE_SIGNER_TESTS
     ),
     "a change is remembered by its proof": Mistake(
-        _CONTEXT, "ReplayProtectionEntry(signed.id,", "ReplayProtectionEntry(claims.id,", _IN_MODULE
+        _CONTEXT, "ReplayProtectionEntry(signed.id,", "ReplayProtectionEntry(claims.id,", _MODULE_SIGNER_TESTS
     ),
-    "a change is forgotten with its proof": Mistake(_CONTEXT, "signed.expires", "claims.expires", _IN_MODULE),
+    "a change is forgotten with its proof": Mistake(_CONTEXT, "signed.expires", "claims.expires", _MODULE_SIGNER_TESTS),
     "a change is forgotten before other hosts refuse it": Mistake(
-        _SIGNATURE, "2 * MAX_REQUEST_TIME_SKEW_MS", "MAX_REQUEST_TIME_SKEW_MS", _IN_MODULE
+        _SIGNATURE, "2 * MAX_REQUEST_TIME_SKEW_MS", "MAX_REQUEST_TIME_SKEW_MS", _MODULE_SIGNER_TESTS
     ),
     "a change is remembered by its signature": Mistake(
-        _SIGNATURE, "id=sha256(text)", "id=sha256(signature.signature)", _IN_MODULE
+        _SIGNATURE, "id=sha256(text)", "id=sha256(signature.signature)", _MODULE_SIGNER_TESTS
     ),
     "a change without effect is not remembered": Mistake(
-        "core/operations/access/grants.py", "existing), record_signed_request(context, key)", "existing)", _IN_MODULE
+        "core/operations/access/grants.py",
+        "existing), record_signed_request(context, key)",
+        "existing)",
+        _MODULE_SIGNER_TESTS,
     ),
     "the signature is not verified": Mistake(
-        _SIGNATURE, "raise WrongSignature(str(error)) from None", "del error", _VECTORS
+        _SIGNATURE, "raise WrongSignature(str(error)) from None", "del error", _PROOF_VECTOR_TESTS
     ),
     "an old signature will do": Mistake(
-        _SIGNATURE, "now - signed <= MAX_REQUEST_TIME_SKEW_MS", "now - signed", _VECTORS
+        _SIGNATURE, "now - signed <= MAX_REQUEST_TIME_SKEW_MS", "now - signed", _PROOF_VECTOR_TESTS
     ),
-    "a signature from the future will do": Mistake(_SIGNATURE, "-MAX_REQUEST_TIME_SKEW_MS <= now", "now", _VECTORS),
-    "a header may have two lines": without(
-        _SIGNATURE, "any(map(_CONTROL_CHARACTERS.search, signature.values))", _VECTORS
+    "a signature from the future will do": Mistake(
+        _SIGNATURE, "-MAX_REQUEST_TIME_SKEW_MS <= now", "now", _PROOF_VECTOR_TESTS
     ),
-    "a signature does for any operation": Mistake(_PROOF, "if (signed.action,", "if (claims.action,", _IN_MODULE),
-    "a signature does for any region": Mistake(_PROOF, "signed.region,", "claims.region,", _REGIONS),
-    "a signature does for a service": Mistake(_PROOF, "claims.region, ())", "claims.region, claims.chain)", _IN_MODULE),
-    "a replica has no signers": Mistake(_REPLICATION, "signers=contents.signers", "signers=()", _REGIONS),
+    "a header may have two lines": make_disabled_condition(
+        _SIGNATURE, "any(map(_CONTROL_CHARACTERS.search, signature.values))", _PROOF_VECTOR_TESTS
+    ),
+    "a signature does for any operation": Mistake(
+        _PROOF, "if (signed.action,", "if (claims.action,", _MODULE_SIGNER_TESTS
+    ),
+    "a signature does for any region": Mistake(_PROOF, "signed.region,", "claims.region,", _REPLICATED_SIGNER_TESTS),
+    "a signature does for a service": Mistake(
+        _PROOF, "claims.region, ())", "claims.region, claims.chain)", _MODULE_SIGNER_TESTS
+    ),
+    "a replica has no signers": Mistake(
+        _REPLICATION, "signers=contents.signers", "signers=()", _REPLICATED_SIGNER_TESTS
+    ),
     "a replica is made without a signature": Mistake(
-        _REPLICATION, 'require_signature(context, (VerifiedKeyRecord(metadata, b"", {}, {}),))', "pass", _REGIONS
+        _REPLICATION,
+        'require_signature(context, (VerifiedKeyRecord(metadata, b"", {}, {}),))',
+        "pass",
+        _REPLICATED_SIGNER_TESTS,
     ),
     "an empty secret signs for an asymmetric access key": Mistake(
-        "services/authentication/authenticator.py", "if credential.public:  #", "if False:  #", _ASYMMETRIC
+        "services/authentication/authenticator.py", "if credential.public:  #", "if False:  #", _ASYMMETRIC_KEY_TESTS
     ),
     "customers make data keys for objects": Mistake(
-        "services/security_module/requests/stages.py", "if claims.is_made_via_service:", "if True:", _DATA_KEYS
+        "services/security_module/requests/stages.py", "if claims.is_made_via_service:", "if True:", _DATA_KEY_TESTS
     ),
 }
 
 _TOKENS = "core/identities/web_tokens.py"
 _TRUST = "core/identities/web_trust.py"
-_MEMBERSHIP = "unit/core/identities/test_web_trust.py"
+_WEB_TRUST_TESTS = "unit/core/identities/test_web_trust.py"
 _TOKEN_TESTS = "unit/core/identities/test_web_tokens.py"
 _TRUST_TESTS = "unit/core/identities/test_trust.py"
-_WEB = "unit/services/authentication/test_web_identity.py"
-_FETCHER = "unit/services/fetcher/test_fetcher.py"
+_WEB_IDENTITY_TESTS = "unit/services/authentication/test_web_identity.py"
+_FETCHER_TESTS = "unit/services/fetcher/test_fetcher.py"
 _TOKEN_MISTAKES = {
     "a forged token will do": Mistake(
         _TOKENS, "SignatureError:\n            continue", "SignatureError:\n            pass", _TOKEN_TESTS
     ),
     "a token of any issuer will do": Mistake(_TOKENS, " if entry.url == url]", "]", _TOKEN_TESTS),
     "a token for any audience will do": Mistake(_TOKENS, " if audience in issuer.audiences]", "]", _TOKEN_TESTS),
-    "an expired token will do": without(_TOKENS, "expires <= now", _TOKEN_TESTS),
+    "an expired token will do": make_disabled_condition(_TOKENS, "expires <= now", _TOKEN_TESTS),
     "a claim passes for the subject": Mistake(
         _TOKENS, "fold_case(name) not in _VERIFIED_CLAIM_KEYS", "name not in _VERIFIED_CLAIM_KEYS", _TOKEN_TESTS
     ),
@@ -129,52 +149,61 @@ _TOKEN_MISTAKES = {
     ),
     "IfExists names a subject": Mistake(_TRUST, " and not condition.if_exists", "", _TRUST_TESTS),
     "ForAllValues names a subject": Mistake(_TRUST, ' and condition.qualifier != "ForAllValues"', "", _TRUST_TESTS),
-    "a wildcard may be in the organization": without(
+    "a wildcard may be in the organization": make_disabled_condition(
         _TRUST, "re.match(rest, literal.removeprefix(start)) is None", _TRUST_TESTS
     ),
     "a role for everybody admits tokens": Mistake(
-        _TRUST, "(provider in list_providers(statement) and not ", "(not ", _WEB
+        _TRUST, "(provider in list_providers(statement) and not ", "(not ", _WEB_IDENTITY_TESTS
     ),
     "a withdrawn membership claim still counts": Mistake(
-        _TRUST, " and not _explain_overbroad_statement(statement, (issuer,))", "", _WEB
+        _TRUST, " and not _explain_overbroad_statement(statement, (issuer,))", "", _WEB_IDENTITY_TESTS
     ),
     "a wildcard proves membership": Mistake(
-        _TRUST, "all(values) and all(map(_is_literal_value, values))", "all(values)", _MEMBERSHIP
+        _TRUST, "all(values) and all(map(_is_literal_value, values))", "all(values)", _WEB_TRUST_TESTS
     ),
-    "any claim of a shared issuer proves membership": without(
-        "core/identities/issuers.py", "tenant_claims and claim not in tenant_claims", _MEMBERSHIP
+    "any claim of a shared issuer proves membership": make_disabled_condition(
+        "core/identities/issuers.py", "tenant_claims and claim not in tenant_claims", _WEB_TRUST_TESTS
     ),
-    "any issuer's access tokens will do": without(_TOKENS, "not issuer.accepts_access_tokens", _TOKEN_TESTS),
+    "any issuer's access tokens will do": make_disabled_condition(
+        _TOKENS, "not issuer.accepts_access_tokens", _TOKEN_TESTS
+    ),
     "another issuer can use a bearer token": Mistake(
         "services/fetcher/issuers.py",
         " and token_file == self._token_files.get(normalize_host(urlsplit(issuer).netloc))",
         "",
-        _FETCHER,
+        _FETCHER_TESTS,
     ),
-    "the fetcher asks any host": without("services/fetcher/issuers.py", "host not in self._hosts", _FETCHER),
+    "the fetcher asks any host": make_disabled_condition(
+        "services/fetcher/issuers.py", "host not in self._hosts", _FETCHER_TESTS
+    ),
 }
 
 _ROLE = "core/identities/operations/assume_role.py"
-_ENDS = "core/identities/revocations.py"
-_SUBJECTS = "core/identities/operations/users_and_roles.py"
+_REVOCATIONS = "core/identities/revocations.py"
+_USERS_AND_ROLES = "core/identities/operations/users_and_roles.py"
 _CREDENTIALS = "services/authentication/snapshot.py"
 _REQUESTS = "services/authentication/identity_requests.py"
-_TAKING = "unit/services/authentication/test_assume_role.py"
-_ENDING = "unit/core/identities/test_session_ends.py"
-_RIGHTS = "unit/services/authentication/test_iam_rights.py"
-_ASKING = "unit/services/authentication/test_identity_requests.py"
+_ASSUME_ROLE_TESTS = "unit/services/authentication/test_assume_role.py"
+_REVOCATION_TESTS = "unit/core/identities/test_session_ends.py"
+_IAM_PERMISSION_TESTS = "unit/services/authentication/test_iam_rights.py"
+_IDENTITY_REQUEST_TESTS = "unit/services/authentication/test_identity_requests.py"
 _USER_SESSION = "core/identities/operations/session_token.py"
 _USER_SESSION_TESTS = "unit/services/authentication/test_session_token.py"
 _ROLE_MISTAKES = {
-    "a user's session renews itself": without(_USER_SESSION, "caller.session is not None", _USER_SESSION_TESTS),
+    "a user's session renews itself": make_disabled_condition(
+        _USER_SESSION, "caller.session is not None", _USER_SESSION_TESTS
+    ),
     "a user's session outlives its access key": Mistake(
         _USER_SESSION, "origin=caller.access_key_id", 'origin=""', _USER_SESSION_TESTS
     ),
     "a front end gets sessions": Mistake(
-        "services/authentication/server.py", "self._require_operator(Permission.IDENTIFY)", "pass", _ASKING
+        "services/authentication/server.py",
+        "self._require_operator(Permission.IDENTIFY)",
+        "pass",
+        _IDENTITY_REQUEST_TESTS,
     ),
-    "an identity service changes the body": without(
-        _REQUESTS, "sha256(request.body) != request.signed.body_digest", _ASKING
+    "an identity service changes the body": make_disabled_condition(
+        _REQUESTS, "sha256(request.body) != request.signed.body_digest", _IDENTITY_REQUEST_TESTS
     ),
     "a session is not written down": Mistake(
         _REQUESTS,
@@ -185,16 +214,22 @@ _ROLE_MISTAKES = {
     "a trust policy keeps names": Mistake(
         "core/identities/trust.py", "PolicyKind.TRUST, existing, author", "PolicyKind.TRUST, {}, author", _TRUST_TESTS
     ),
-    "tags need no permission": Mistake(_ROLE, '("sts:TagSession",) if tags else ()', "()", _TAKING),
-    "a chain begins anew with each link": Mistake(_ROLE, "parent.chain_started_at", "parent.issued", _TAKING),
-    "a chain forgets its origin": Mistake(_ROLE, "parent.origin or parent.key.id", "parent.key.id", _TAKING),
-    "a chain escapes its end": Mistake(
-        _ENDS, "session.chain_started_at < self._cutoffs", "session.issued < self._cutoffs", _ENDING
+    "tags need no permission": Mistake(_ROLE, '("sts:TagSession",) if tags else ()', "()", _ASSUME_ROLE_TESTS),
+    "a chain begins anew with each link": Mistake(
+        _ROLE, "parent.chain_started_at", "parent.issued", _ASSUME_ROLE_TESTS
     ),
-    "a session outlives its issuer": without(_ENDS, "issuer not in self._issuers", _WEB),
-    "a session outlives whom it came from": without(_ENDS, "unique_id not in self._valid_ids", _ENDING),
-    "ended sessions are not refused": without(
-        _CREDENTIALS, "self.index.revocation_checker.is_revoked(session)", _TAKING
+    "a chain forgets its origin": Mistake(_ROLE, "parent.origin or parent.key.id", "parent.key.id", _ASSUME_ROLE_TESTS),
+    "a chain escapes its end": Mistake(
+        _REVOCATIONS, "session.chain_started_at < self._cutoffs", "session.issued < self._cutoffs", _REVOCATION_TESTS
+    ),
+    "a session outlives its issuer": make_disabled_condition(
+        _REVOCATIONS, "issuer not in self._issuers", _WEB_IDENTITY_TESTS
+    ),
+    "a session outlives whom it came from": make_disabled_condition(
+        _REVOCATIONS, "unique_id not in self._valid_ids", _REVOCATION_TESTS
+    ),
+    "ended sessions are not refused": make_disabled_condition(
+        _CREDENTIALS, "self.index.revocation_checker.is_revoked(session)", _ASSUME_ROLE_TESTS
     ),
     "a first login may be in the future": Mistake(
         "core/identities/session.py",
@@ -212,57 +247,66 @@ _ROLE_MISTAKES = {
         _CREDENTIALS, "if key.active", "if True", "unit/services/authentication/test_terraform_calls.py"
     ),
     "a user is found in any account": Mistake(
-        _SUBJECTS,
+        _USERS_AND_ROLES,
         "index.identities_by_name.get((account, kind.resource_type, name))",
         "next((user for user in context.index.stored.identities if user.name[1:] == (kind.resource_type, name)), None)",
-        _RIGHTS,
+        _IAM_PERMISSION_TESTS,
     ),
     "a policy is found in any account": Mistake(
-        _SUBJECTS, " and match.account == context.authenticated_caller.account", "", _RIGHTS
+        _USERS_AND_ROLES, " and match.account == context.authenticated_caller.account", "", _IAM_PERMISSION_TESTS
     ),
-    "a user is judged without his path": Mistake(_SUBJECTS, " if identity is None else identity.arn", "", _RIGHTS),
+    "a user is judged without his path": Mistake(
+        _USERS_AND_ROLES, " if identity is None else identity.arn", "", _IAM_PERMISSION_TESTS
+    ),
     "a user's session makes access keys": Mistake(
-        _SUBJECTS, "_reject_user_session_without_mfa(context.authenticated_caller)", "pass", _RIGHTS
+        _USERS_AND_ROLES,
+        "_reject_user_session_without_mfa(context.authenticated_caller)",
+        "pass",
+        _IAM_PERMISSION_TESTS,
     ),
 }
 
 _PAGES = "core/audit/event_pages.py"
-_CAPTURED = "unit/services/event_reader/test_captured.py"
-_LOOKING = "unit/services/event_reader/test_looking_up.py"
-_COUNTING = "unit/services/event_reader/test_counting.py"
+_COMPROMISED_READER_TESTS = "unit/services/event_reader/test_captured.py"
+_EVENT_LOOKUP_TESTS = "unit/services/event_reader/test_looking_up.py"
+_EVENT_COUNT_TESTS = "unit/services/event_reader/test_counting.py"
 _EVENT_MISTAKES = {
     "a reader takes any permit": Mistake(
         "services/event_reader/server.py",
         "verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now)",
         "LOOKUP_AUTHORIZATION_CODEC.decode(permit)",
-        _CAPTURED,
+        _COMPROMISED_READER_TESTS,
     ),
     "a reader counts with any permit": Mistake(
         "services/event_reader/server.py",
         "verify_module_message(AUTHORIZED_QUERY_CODEC, permit, members, now)",
         "AUTHORIZED_QUERY_CODEC.decode(permit)",
-        _COUNTING,
+        _EVENT_COUNT_TESTS,
     ),
-    "a reader may leave events out": without(_PAGES, "digest != expected_end.digest", _CAPTURED),
+    "a reader may leave events out": make_disabled_condition(
+        _PAGES, "digest != expected_end.digest", _COMPROMISED_READER_TESTS
+    ),
     "a reader may state where a trail ends": Mistake(
-        _PAGES, "SIGNED_CHAIN_HEAD_CODEC.verify(ed25519, encoded)", "pass", _CAPTURED
+        _PAGES, "SIGNED_CHAIN_HEAD_CODEC.verify(ed25519, encoded)", "pass", _COMPROMISED_READER_TESTS
     ),
-    "a reader may show another account": without(
+    "a reader may show another account": make_disabled_condition(
         _PAGES, "records.account != query.account", "vectors/test_event_lookup.py"
     ),
     "owners learn the names of others": Mistake(
-        "core/audit/accounts.py", "else _anonymize_claims(claims)", "else claims", _LOOKING
+        "core/audit/accounts.py", "else _anonymize_claims(claims)", "else claims", _EVENT_LOOKUP_TESTS
     ),
 }
 
-_KMIP_OBJECTS = "unit/services/kmip/test_object_store.py"
+_KMIP_OBJECT_TESTS = "unit/services/kmip/test_object_store.py"
 _KMIP_MISTAKES = {
-    "the KMIP service reaches any key": without(_OPERATION, "operation.needs_own_kmip_object", _KMIP_OBJECTS),
+    "the KMIP service reaches any key": make_disabled_condition(
+        _OPERATION, "operation.needs_own_kmip_object", _KMIP_OBJECT_TESTS
+    ),
     "a certificate is as good as a signature": Mistake(
-        "services/security_module/requests/stages.py", "check_authentication_method(claims)", "pass", _KMIP_OBJECTS
+        "services/security_module/requests/stages.py", "check_authentication_method(claims)", "pass", _KMIP_OBJECT_TESTS
     ),
     "the index decides whose an object is": Mistake(
-        "core/operations/kmip.py", "is_kmip_object_of_caller(key.metadata, context.claims)", "True", _KMIP_OBJECTS
+        "core/operations/kmip.py", "is_kmip_object_of_caller(key.metadata, context.claims)", "True", _KMIP_OBJECT_TESTS
     ),
     "a front end may name certificates": Mistake(
         "services/authentication/server.py",

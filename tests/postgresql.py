@@ -43,7 +43,7 @@ class PostgresqlServer:
         """Stop; ``immediate`` is like a crash."""
         self.run("pg_ctl", "stop", "-w", "-m", mode, "-D", str(self.data))
 
-    def end(self) -> None:
+    def stop_and_remove(self) -> None:
         """Stop, if it still runs, and remove all files."""
         if (self.data / "postmaster.pid").exists():
             self.stop()
@@ -57,7 +57,7 @@ class PostgresqlServer:
         ).strip()
 
     @contextmanager
-    def standby(self, *settings: str, source: str = "") -> Iterator["PostgresqlServer"]:
+    def run_standby(self, *settings: str, source: str = "") -> Iterator["PostgresqlServer"]:
         """Run a standby of this server within the block, which reaches it at the address ``source`` if there is one."""
         directory = Path(mkdtemp(prefix="keystead-standby-"))
         if USER is not None:
@@ -71,10 +71,10 @@ class PostgresqlServer:
             standby.start(*(settings or ("fsync=off",)))
             yield standby
         finally:
-            standby.end()
+            standby.stop_and_remove()
 
     @contextmanager
-    def frozen(self) -> Iterator[None]:
+    def freeze(self) -> Iterator[None]:
         """Suspend the server within the block without closing any connection, like a host that has vanished."""
         first = psutil.Process(int((self.data / "postmaster.pid").read_text().partition("\n")[0]))
         first.suspend()
@@ -93,11 +93,11 @@ class PostgresqlServer:
         """Make a standby accept writes."""
         self.run("pg_ctl", "promote", "-w", "-D", str(self.data))
 
-    def url(self, database: str = "postgres") -> str:
+    def format_url(self, database: str = "postgres") -> str:
         """Return the URL of a database."""
         return f"postgresql://keystead@/{database}?host={self.directory}"
 
-    def new_database(self, template: str = "template1") -> str:
+    def create_database(self, template: str = "template1") -> str:
         """Create a database, and return its name."""
         name = f"test{next(_numbers)}"
         self._create(name, template)
@@ -119,7 +119,7 @@ class PostgresqlServer:
             ]
             subprocess.run(command, stdin=statements, check=True, stdout=subprocess.DEVNULL)
 
-    def empty(self, name: str) -> None:
+    def reset_database(self, name: str) -> None:
         """Replace a database by an empty one."""
         self.run("dropdb", "-h", str(self.directory), "-U", "keystead", "--force", name)
         self._create(name, "template1")
@@ -140,4 +140,4 @@ def running_server(*settings: str) -> Iterator[PostgresqlServer]:
         server.start(*(settings or ("fsync=off",)))
         yield server
     finally:
-        server.end()
+        server.stop_and_remove()

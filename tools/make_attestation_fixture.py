@@ -25,7 +25,7 @@ def build_fixture() -> dict[str, object]:
     return {
         "root": platform.root.pem.decode(),
         "now": NOW,
-        "document": platform.document(NOW).hex(),
+        "document": platform.make_document(NOW).hex(),
         "private_key": private.hex(),
         "plaintext": PLAINTEXT.hex(),
         "enveloped": encrypt_enveloped_data(platform.public_key, PLAINTEXT, SystemRandomness()).hex(),

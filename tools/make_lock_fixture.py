@@ -9,22 +9,22 @@ from typing import Final
 
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.wrapping import generate_suspension_key, validate_suspension_public_key
-from tests.simulators.fixed_rsa_keys import private_key, public_key
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key, load_fixed_public_key
 
 FIXTURE: Final = Path(__file__).parent / "lock_fixture.json"
 
 
 def build_fixture() -> dict[str, str]:
     """Return an owner's private key, a lock for it with the lock key, and another private key."""
-    public = public_key("alice")
+    public = load_fixed_public_key("alice")
     lock_key, lock = generate_suspension_key(public, SystemRandomness())
     with lock_key:
         return {
-            "private_key": private_key("alice").hex(),
+            "private_key": load_fixed_private_key("alice").hex(),
             "holder": validate_suspension_public_key(public).hex(),
             "lock": lock.hex(),
             "lock_key": lock_key.view.hex(),
-            "other": private_key("bob").hex(),
+            "other": load_fixed_private_key("bob").hex(),
         }
 
 

@@ -18,7 +18,7 @@ def build_fixture() -> dict[str, object]:
     return {
         "genesis": shredded.domain.genesis.hex(),
         "tokens": [token.hex() for token in shredded.tokens],
-        "receipt": shredded.receipt().hex(),
+        "receipt": shredded.collect_signed_receipt().hex(),
     }
 
 

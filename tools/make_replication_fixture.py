@@ -15,11 +15,11 @@ FIXTURE: Final = Path(__file__).parent / "replication_fixture.json"
 def build_fixture() -> dict[str, object]:
     """Return a message with a new replica's material, the sender's domain, and a member that can open it."""
     regions = Regions()
-    key = regions.replicated(FAR)
+    key = regions.create_replicated_key(FAR)
     near, far = regions.of[NEAR], regions.of[FAR].domain
     reader, vault = far.hosts[0].module.identity, near.domain.hosts[0].module.vault
     (replication_message,) = [one for one in near.written if len(one) == max(map(len, near.written))][:1]
-    with vault.decrypt_material(near.opened(key), 1) as material:
+    with vault.decrypt_material(near.open_key(key), 1) as material:
         return {
             "genesis": near.domain.genesis.hex(),
             "tokens": [token.hex() for token in near.domain.tokens],

@@ -24,23 +24,23 @@ This page shows the states and transitions of the main objects. Any other transi
 generated from the tables that the code uses. For the order in which a domain's procedures take their steps, and the
 reasons for it, see [the life cycle of a domain](../explanation/domain-cycle.md).
 """
-_INSTALLATION: Final = """\
+_INSTALLATION_SECTION: Final = """\
 ## Installation of a domain token
 
 When a quorum cancels a domain token, the token becomes `ABANDONED` once the modules have confirmed that they will never
 install it. The coordinator then treats the abandoned token as if it had never been accepted.
 """
-_ROTATION: Final = """\
+_ROTATION_SECTION: Final = """\
 ## Rotation of domain keys
 
 See [rotation](../explanation/rotation.md) for the reasons.
 """
-_SHREDDING: Final = """\
+_SHREDDING_SECTION: Final = """\
 ## Shredding of a key
 
 The shredding status of a key is not stored, but computed from the key's metadata record and the state of the domain.
 """
-_HOLDERS: Final = """\
+_SEALING_KEY_SECTION: Final = """\
 ## Sealing key of a member
 
 A sealing key is the key pair with which a member decrypts domain keys. The domain state permanently records every
@@ -48,7 +48,7 @@ sealing key for which a domain key was ever encrypted. If a member leaves right 
 proves that it destroyed the previous key, so that key becomes `OUTSTANDING` again.
 """
 
-_KEY_STORES: Final = """\
+_KEY_STORE_SECTION: Final = """\
 ## Connection of a custom key store
 
 The states are those of the AWS KMS API. A key in a key store that is not `CONNECTED` is unavailable.
@@ -63,7 +63,7 @@ def render_page() -> str:
     """Return the page, with a diagram and a table of states for each life cycle."""
     abandoned = [(TokenInstallationStage.ABANDONING, "releases complete", "ABANDONED")]
     parts = [
-        _INSTALLATION,
+        _INSTALLATION_SECTION,
         _render_diagram(
             TokenInstallationStage.ACCEPTED,
             coordination.TOKEN_INSTALLATION_TRANSITIONS,
@@ -71,15 +71,15 @@ def render_page() -> str:
             abandoned,
         ),
         _render_table(TokenInstallationStage, coordination),
-        _ROTATION,
+        _ROTATION_SECTION,
         _render_diagram(RotationStage.PLANNED, stages.TRANSITIONS, stages.FINAL_STAGES),
         _render_table(RotationStage, stages),
-        _SHREDDING,
+        _SHREDDING_SECTION,
         _render_diagram("NONE", shredding.TRANSITIONS, {"SHRED_COMPLETE"}),
-        _HOLDERS,
+        _SEALING_KEY_SECTION,
         _render_diagram(SealingKeyStatus.HOLDS, holders.KEY_STATUS_TRANSITIONS, {SealingKeyStatus.DESTROYED}),
         _render_table(SealingKeyStatus, domain_state),
-        _KEY_STORES,
+        _KEY_STORE_SECTION,
         _render_diagram("DISCONNECTED", store.TRANSITIONS, ()),
     ]
     return "\n".join([_INTRODUCTION, *parts]).rstrip() + "\n"

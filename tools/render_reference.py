@@ -31,7 +31,7 @@ from tools.render_life_cycles import render_page as life_cycles_page
 
 REFERENCE: Final = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND: Final = build_cli()  # a new one, because a command keeps the help option of its first use
-_WIDTH: Final = "100"
+_HELP_WIDTH_COLUMNS: Final = "100"
 _COMMAND_LINE: Final = """\
 # Command line
 
@@ -62,7 +62,7 @@ The Amazon S3 operations that the storage service supports. See [Store objects](
 | Operation | Permission | Use of the KMS key |
 | --- | --- | --- |
 """  # noqa: E501 - a line of a page
-_AFTER_OPERATIONS: Final = """
+_S3_OPERATIONS_NOTES: Final = """
 Permissions ending in `Version` apply if a request names a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
 A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs permission to decrypt with the source's KMS key.
 CreateBucket also needs s3:PutBucketTagging if it sets tags, and s3:PutBucketOwnershipControls if it sets object
@@ -161,7 +161,7 @@ service that is killed restarts with the current files.
 
 Each service opens its log in `logs/` at startup and appends to it. To rotate a log, copy it and then truncate it.
 """  # noqa: E501 - rows of tables
-_CLIENTS: Final = """\
+_CLIENT_ERRORS_INTRODUCTION: Final = """\
 # Errors
 
 ## Errors for clients
@@ -170,12 +170,12 @@ Error names and their meanings match the AWS KMS API. The `__type` field of the 
 error. Responses to internal errors contain no details; the front end logs the request ID and the type of the error.
 
 """
-_HTTP: Final = """
+_HTTP_ERRORS_INTRODUCTION: Final = """
 Invalid HTTP requests are rejected before their operation is read, and the connection is closed
 ([HTTP at the front end](../../spec/http.md)):
 
 """
-_PEERS: Final = """
+_REFUSALS_INTRODUCTION: Final = """
 ## Refusals between services
 
 A refusal is an error that one service returns to another. A refused request has no effect. The numbers are part of the
@@ -218,13 +218,13 @@ def render_errors_page() -> str:
     modelled = {name for row in OPERATIONS for name in MODEL[row].errors} - COMMON_ERROR_STATUSES.keys()
     statuses = {**COMMON_ERROR_STATUSES, **{name: ERRORS[name].status for name in modelled}}
     return (
-        _CLIENTS
+        _CLIENT_ERRORS_INTRODUCTION
         + _render_table(
             ("Error", "HTTP status"), ((f"`{name}`", str(status)) for name, status in sorted(statuses.items()))
         )
-        + _HTTP
+        + _HTTP_ERRORS_INTRODUCTION
         + _render_table(("Error", "HTTP status", "Message"), map(_format_http_rejection, HTTP_REFUSALS.values()))
-        + _PEERS
+        + _REFUSALS_INTRODUCTION
         + _render_table(
             ("Number", "Refusal", "Meaning"),
             (_format_refusal(number) for number in sorted(REFUSAL_CLASSES_BY_WIRE_CODE)),
@@ -254,7 +254,7 @@ def render_object_storage_page() -> str:
         f"| {operation.name} | {_format_permissions(operation)} | {operation.key_use.value} |\n"
         for operation in sorted(OBJECT_OPERATIONS.values(), key=lambda operation: operation.name)
     ]
-    return _OBJECT_STORAGE + "".join(rows) + _AFTER_OPERATIONS
+    return _OBJECT_STORAGE + "".join(rows) + _S3_OPERATIONS_NOTES
 
 
 def _format_permissions(operation: ObjectOperation) -> str:
@@ -281,7 +281,7 @@ def _list_commands(command: object, *path: str) -> Iterator[tuple[str, ...]]:
 
 
 def _render_help(*command: str) -> str:
-    plain = {"TERMINAL_WIDTH": _WIDTH, "COLUMNS": _WIDTH, "LC_ALL": "C.UTF-8"}
+    plain = {"TERMINAL_WIDTH": _HELP_WIDTH_COLUMNS, "COLUMNS": _HELP_WIDTH_COLUMNS, "LC_ALL": "C.UTF-8"}
     with CliRunner().isolation(env=plain) as (printed, *_):
         with suppress(SystemExit):
             COMMAND.main([*command, "--help"], prog_name="keystead", help_option_names=["--help"])

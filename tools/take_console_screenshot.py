@@ -14,7 +14,7 @@ def main() -> None:
         create_company_keys(service)
         with run_console(service.environment, Path(folder)) as console, run_chromium() as browser:
             page = browser.new_page(viewport={"width": 1440, "height": 940})
-            page.goto(console.next_link())
+            page.goto(console.get_sign_in_link())
             wait_until_idle(page)
             page.screenshot(path=REPOSITORY / "docs" / "how-to" / "console.png")
 

@@ -45,10 +45,10 @@ class Console:
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
         self._link: str | None = None
-        self._link = self.next_link()
+        self._link = self.get_sign_in_link()
         self.origin = self._link.partition("/#")[0]
 
-    def next_link(self) -> str:
+    def get_sign_in_link(self) -> str:
         """Return an unused sign-in link. The caller must use it before requesting another."""
         link, self._link = self._link, None
         if link is None:

@@ -21,14 +21,14 @@ from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import REPOSITORY, Service, call_extension_operation
 
 OWNER_PRIVATE_KEY = (REPOSITORY / "tests/simulators/rsa_keys/alice.RSA_3072.der").read_bytes()
-_SIGNING = {"KeyUsage": "SIGN_VERIFY"}
+_SIGNING_KEY_MEMBERS = {"KeyUsage": "SIGN_VERIFY"}
 _KEYS = (
     ("payments/cards", "Card numbers in the payments database", "team=payments env=production compliance=pci-dss", {}),
     ("customer-documents", "Contracts and identity documents that customers upload", "team=web env=production", {}),
     ("payroll", "Monthly salary exports", "team=finance cost-center=4711 env=production retention=10-years", {}),
     ("backups", "Nightly database backups", "team=platform env=production", {}),
-    ("releases", "Signs release artifacts", "team=build owner=ci", _SIGNING | {"KeySpec": "ECC_NIST_P256"}),
-    ("firmware", "Post-quantum firmware signatures", "team=devices", _SIGNING | {"KeySpec": "ML_DSA_65"}),
+    ("releases", "Signs release artifacts", "team=build owner=ci", _SIGNING_KEY_MEMBERS | {"KeySpec": "ECC_NIST_P256"}),
+    ("firmware", "Post-quantum firmware signatures", "team=devices", _SIGNING_KEY_MEMBERS | {"KeySpec": "ML_DSA_65"}),
     ("webhooks", "", "team=web", {"KeyUsage": "GENERATE_VERIFY_MAC", "KeySpec": "HMAC_256"}),
     ("legal-archive", "Closed cases, locked until an audit", "team=legal", {}),
     ("staging", "Secrets of the staging cluster", "env=staging", {}),
@@ -38,7 +38,7 @@ _ROLES = ("checkout", "document-store", "billing-worker", "backup-job", "reporti
 _SESSIONS_PER_ROLE = 4
 _OPERATIONS = ("Decrypt", "Decrypt", "Decrypt", "GenerateDataKey", "GenerateDataKey", "Encrypt")
 _FAILURE_RATE = 0.01
-_MODULES = 2
+_MODULE_COUNT = 2
 _HISTORY_MS = 22 * 3_600_000
 """Short enough to stay within the console's 24 bars if a new hour begins during a test."""
 _EVENTS_PER_TRANSACTION = 5_000
@@ -97,11 +97,11 @@ def add_day_of_events(service: Service, key_arns: Sequence[str], events: int) ->
     file = service.data / "events" / "index.sqlite"
     call_extension_operation(service.endpoint, service.environment, "LookupEvents", {})  # the index exists now
     dice, position = random.Random(0), TrailPosition(1, 0, b"")
-    modules = [ModuleId(dice.randbytes(16)) for _ in range(_MODULES)]
+    modules = [ModuleId(dice.randbytes(16)) for _ in range(_MODULE_COUNT)]
     with closing(EventIndex(file)) as index:
         for number, module in enumerate(modules):
             index.restart_indexing_for_module(module, position)
-            records = _generate_records(dice, key_arns, (events + number) // _MODULES)
+            records = _generate_records(dice, key_arns, (events + number) // _MODULE_COUNT)
             while batch := list(islice(records, _EVENTS_PER_TRANSACTION)):
                 retry_until_success(partial(index.add, module, batch, position))  # the event reader also writes
     with closing(sqlite3.connect(file)) as database:

@@ -61,10 +61,10 @@ class RunningDomain(Protocol):
     def coordinator(self) -> str:
         """The coordinator's address."""
 
-    def operator(self, name: str = "operator") -> OperatorIdentity:
+    def load_operator(self, name: str = "operator") -> OperatorIdentity:
         """Return the operator identity of the person or of a service."""
 
-    def logs(self) -> str:
+    def read_logs(self) -> str:
         """Return the services' logs."""
 
 
@@ -91,15 +91,15 @@ class DomainOperator:
         """Sign a change, and return once every member has installed it."""
         asyncio.run(self._change(change))
 
-    def keep_retired_for(self, milliseconds: int) -> None:
+    def set_min_retirement_time(self, milliseconds: int) -> None:
         """Set how long a domain key must be retired before it can be dropped."""
         self.change(ChangeParameters(DomainSettings(milliseconds)))
 
     def drop(self, domain_key: bytes) -> None:
         """Drop a retired domain key, with an offer of every member."""
-        self.change(asyncio.run(self._drop(domain_key)))
+        self.change(asyncio.run(self._make_drop_change(domain_key)))
 
-    def status(self) -> RotationStatus:
+    def read_rotation_status(self) -> RotationStatus:
         """Return the status of the latest rotation."""
         return asyncio.run(fetch_rotation_status(UnixNetwork(), self.roles.coordinator))
 
@@ -110,22 +110,22 @@ class DomainOperator:
             with suppress(PeerUnavailable):
                 if reached():
                     return
-            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.logs()
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.read_logs()
             time.sleep(0.1)
 
     def wait_for_stage(self, stage: str) -> None:
         """Return once the rotation is at this stage."""
-        self.wait_until(lambda: self.status().stage == stage)
+        self.wait_until(lambda: self.read_rotation_status().stage == stage)
 
-    def order(self, action: RotationAction) -> RotationStatus:
+    def send_command(self, action: RotationAction) -> RotationStatus:
         """Send a rotation command, and return the resulting status."""
-        me = self.roles.operator()
-        signed = sign_rotation_command(self.status(), action, me.operator, me.key)
+        me = self.roles.load_operator()
+        signed = sign_rotation_command(self.read_rotation_status(), action, me.operator, me.key)
         return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
-    def token(self, change: DomainChange) -> bytes:
+    def request_token(self, change: DomainChange) -> bytes:
         """Return a module's token for a change, without installing it."""
-        return asyncio.run(self._token(change))
+        return asyncio.run(self._request_token(change))
 
     def install(self, token: bytes, timeout: float | None = None) -> None:
         """Return once a token is installed; raises TimeoutError after this many seconds."""
@@ -133,38 +133,38 @@ class DomainOperator:
 
     def abandon(self, token: bytes) -> None:
         """Abandon the token that is being installed."""
-        approved = self._approved(AbandonPendingDomainToken(hash_token(token), ()))
+        approved = self._make_approved_request(AbandonPendingDomainToken(hash_token(token), ()))
         asyncio.run(abandon_installation(UnixNetwork(), self.roles.coordinator, approved))
 
-    def installation_status(self) -> DomainStatus:
+    def read_installation_status(self) -> DomainStatus:
         """Return the status of the installation."""
         return asyncio.run(fetch_status(UnixNetwork(), self.roles.coordinator))
 
-    async def _drop(self, domain_key: bytes) -> DropDomainKey:
+    async def _make_drop_change(self, domain_key: bytes) -> DropDomainKey:
         offers = {}
         for member in self.state.members:
-            answer = await self._ask(member.name, MakeOffer(domain_key))
+            answer = await self._send_control_request(member.name, MakeOffer(domain_key))
             assert isinstance(answer, ProposedSealingKeyResponse), answer
             offers[member.id] = answer.offer
         return DropDomainKey(domain_key, tuple(offers[member_id] for member_id in sorted(offers)), ())
 
     async def _change(self, change: DomainChange) -> None:
-        await self._install_token(await self._token(change), None)
+        await self._install_token(await self._request_token(change), None)
 
-    async def _token(self, change: DomainChange) -> bytes:
-        answer = await self._ask(MODULES[0], Propose(self._approved(change)))
+    async def _request_token(self, change: DomainChange) -> bytes:
+        answer = await self._send_control_request(MODULES[0], Propose(self._make_approved_request(change)))
         assert isinstance(answer, DomainTokenResponse), answer
         return answer.token
 
     async def _install_token(self, token: bytes, timeout_seconds: float | None) -> None:
-        me = self.roles.operator()
+        me = self.roles.load_operator()
         async with asyncio.timeout(timeout_seconds):
             await install_domain_token(
                 UnixNetwork(), self.roles.coordinator, sign_request_to_install_token(token, me.operator, me.key)
             )
 
-    def _approved(self, change: DomainChange) -> bytes:
-        directory, me = self.directory, self.roles.operator()
+    def _make_approved_request(self, change: DomainChange) -> bytes:
+        directory, me = self.directory, self.roles.load_operator()
         assert directory.token is not None
         expires = HostClock().now() + 600_000
         nonce = SystemRandomness().generate_bytes(16)
@@ -174,7 +174,7 @@ class DomainOperator:
         signed = change_request.sign_request(request, me.operator, me.key)
         return change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, (signed,)))
 
-    async def _ask(self, module: str, request: MakeOffer | Propose) -> object:
+    async def _send_control_request(self, module: str, request: MakeOffer | Propose) -> object:
         client = ModuleClient(UnixNetwork(), f"unix:{self.roles.data}/run/{module}.sock", SystemRandomness())
         async with keep_connected(client):
             return await client.send_admin_request(request)

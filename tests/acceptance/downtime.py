@@ -21,7 +21,7 @@ class Probe:
         self._client = service.create_client(retries={"total_max_attempts": 1}, connect_timeout=1, read_timeout=2)
         self._key = self._client.create_key()["KeyMetadata"]["KeyId"]
 
-    def serves(self) -> bool:
+    def is_serving(self) -> bool:
         """Whether a request succeeds now."""
         try:
             self._client.encrypt(KeyId=self._key, Plaintext=b"probe")
@@ -29,15 +29,15 @@ class Probe:
             return False
         return True
 
-    def downtime_since(self, since: float) -> float:
+    def measure_downtime_since(self, since: float) -> float:
         """Return the seconds from a moment until a request succeeds; fails after a minute."""
-        while not self.serves():
+        while not self.is_serving():
             assert time.monotonic() < since + RESTART_TIMEOUT_SECONDS, "the service did not come back"
         return time.monotonic() - since
 
-    def downtime_after_killing(self, name: str) -> float:
+    def kill_and_measure_downtime(self, name: str) -> float:
         """Kill a service's process, and return the seconds until a request succeeds."""
-        return self.downtime_since(kill(wait_for_service_process(self._service, name)))
+        return self.measure_downtime_since(kill(wait_for_service_process(self._service, name)))
 
 
 def kill(victim: psutil.Process) -> float:
@@ -59,10 +59,10 @@ def wait_for_service_process(service: Service, name: str, other_than: int = 0) -
     limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
     while True:
         try:
-            found = service.role(name)
+            found = service.find_process(name)
             if found.pid != other_than:
                 return found
         except (AssertionError, psutil.NoSuchProcess):
             pass
-        assert time.monotonic() < limit, f"{name} was not started again\n{service.logs()}"
+        assert time.monotonic() < limit, f"{name} was not started again\n{service.read_logs()}"
         threading.Event().wait(0.01)

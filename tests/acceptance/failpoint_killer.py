@@ -69,7 +69,7 @@ class FailpointKiller:
         self._held: set[str] = set()
         self._lock = threading.Lock()
         self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._work)
+        self._thread = threading.Thread(target=self._restart_killed_services)
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -79,7 +79,7 @@ class FailpointKiller:
         self._ended.set()
         self._thread.join()
 
-    def round(self, steps: Mapping[str, frozenset[DurableWriteKind]]) -> None:
+    def start_round(self, steps: Mapping[str, frozenset[DurableWriteKind]]) -> None:
         """Restart these services with failpoints at these steps, and the others without failpoints."""
         with self._lock:
             self._this_round.clear()
@@ -88,28 +88,28 @@ class FailpointKiller:
                 self._steps = {**self._steps, role: steps.get(role, frozenset())}
                 self._start(role, None)
 
-    def hold(self, role: str) -> None:
+    def keep_down(self, role: str) -> None:
         """Kill a service and do not restart it."""
         with self._lock:
             self._held.add(role)
             self._roles.kill(role)
 
-    def let_go(self, role: str) -> None:
+    def bring_up(self, role: str) -> None:
         """Restart a service that was held."""
         with self._lock:
             self._held.discard(role)
             self._start(role, None)
 
-    def times_killed(self, role: str, point: str) -> int:
+    def count_kills(self, role: str, point: str) -> int:
         """Return how often a service was killed at a failpoint."""
         return sum((kill.role, kill.point) == (role, point) for kill in self.kills)
 
-    def report(self) -> str:
+    def format_report(self) -> str:
         """Return every kill in order, and their number."""
         lines = [f"{number:>4} {kill}" for number, kill in enumerate(self.kills, 1)]
         return "\n".join([*lines, f"{len(lines)} kills", *self.unexpected])
 
-    def _work(self) -> None:
+    def _restart_killed_services(self) -> None:
         while not self._ended.wait(_POLL_INTERVAL_SECONDS):
             with self._lock:
                 for role in set(self._steps) - self._held:

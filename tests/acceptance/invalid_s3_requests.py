@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 from botocore.exceptions import ClientError
 
-MALFORMED = (400, "MalformedXML")
+MALFORMED_XML = (400, "MalformedXML")
 INVALID_ARGUMENT = (400, "InvalidArgument")
 INVALID_REQUEST = (400, "InvalidRequest")
 INVALID_BUCKET_STATE = (409, "InvalidBucketState")
@@ -48,7 +48,7 @@ def _get_error(s3, operation, parameters):
 
 def _list_bucket_cases(plain, locked):
     for bucket, configuration, expected in (
-        (plain, {"Status": "enabled"}, MALFORMED),
+        (plain, {"Status": "enabled"}, MALFORMED_XML),
         (plain, {}, (400, "IllegalVersioningConfigurationException")),
         (plain, {"Status": "Enabled", "MFADelete": "Enabled"}, NOT_IMPLEMENTED),
         (locked, {"Status": "Suspended"}, INVALID_BUCKET_STATE),
@@ -60,13 +60,13 @@ def _list_bucket_cases(plain, locked):
 
     for bucket, configuration, expected in (
         (plain, with_default(Mode="GOVERNANCE", Days=1), INVALID_BUCKET_STATE),
-        (locked, {}, MALFORMED),
-        (locked, {"ObjectLockEnabled": "Disabled"}, MALFORMED),
-        (locked, {"ObjectLockEnabled": "Enabled", "Rule": {}}, MALFORMED),
-        (locked, with_default(Days=1), MALFORMED),
-        (locked, with_default(Mode="governance", Days=1), MALFORMED),
-        (locked, with_default(Mode="GOVERNANCE"), MALFORMED),
-        (locked, with_default(Mode="GOVERNANCE", Days=1, Years=1), MALFORMED),
+        (locked, {}, MALFORMED_XML),
+        (locked, {"ObjectLockEnabled": "Disabled"}, MALFORMED_XML),
+        (locked, {"ObjectLockEnabled": "Enabled", "Rule": {}}, MALFORMED_XML),
+        (locked, with_default(Days=1), MALFORMED_XML),
+        (locked, with_default(Mode="governance", Days=1), MALFORMED_XML),
+        (locked, with_default(Mode="GOVERNANCE"), MALFORMED_XML),
+        (locked, with_default(Mode="GOVERNANCE", Days=1, Years=1), MALFORMED_XML),
         (locked, with_default(Mode="GOVERNANCE", Days=0), INVALID_ARGUMENT),
         (locked, with_default(Mode="GOVERNANCE", Years=-1), INVALID_ARGUMENT),
         (locked, with_default(Mode="GOVERNANCE", Days=36_501), INVALID_ARGUMENT),
@@ -79,16 +79,16 @@ def _list_object_cases(plain, locked):
     yesterday, tomorrow = (datetime.now(UTC) + timedelta(days) for days in (-1, 1))
     for bucket, retention, expected in (
         (plain, {"Mode": "GOVERNANCE", "RetainUntilDate": tomorrow}, INVALID_REQUEST),
-        (locked, {"Mode": "GOVERNANCE"}, MALFORMED),
-        (locked, {"RetainUntilDate": tomorrow}, MALFORMED),
-        (locked, {"Mode": "governance", "RetainUntilDate": tomorrow}, MALFORMED),
+        (locked, {"Mode": "GOVERNANCE"}, MALFORMED_XML),
+        (locked, {"RetainUntilDate": tomorrow}, MALFORMED_XML),
+        (locked, {"Mode": "governance", "RetainUntilDate": tomorrow}, MALFORMED_XML),
         (locked, {"Mode": "GOVERNANCE", "RetainUntilDate": yesterday}, INVALID_ARGUMENT),
     ):
         yield "put_object_retention", {**bucket, "Key": "key", "Retention": retention}, expected
     for bucket, hold, expected in (
         (plain, {"Status": "ON"}, INVALID_REQUEST),
-        (locked, {"Status": "on"}, MALFORMED),
-        (locked, {}, MALFORMED),
+        (locked, {"Status": "on"}, MALFORMED_XML),
+        (locked, {}, MALFORMED_XML),
     ):
         yield "put_object_legal_hold", {**bucket, "Key": "key", "LegalHold": hold}, expected
     for operation in ("get_object_retention", "get_object_legal_hold"):

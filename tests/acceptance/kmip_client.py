@@ -54,7 +54,7 @@ class KmipClient:
         assert result.reason is None, result.message
         return result.payload
 
-    def fail(self, item, **options):
+    def call_for_result_reason(self, item, **options):
         """Return the Result Reason of an operation."""
         (result,) = self.send(item, **options)
         return result.reason
@@ -66,17 +66,17 @@ class KmipClient:
 
     def apply(self, operation, identifier, *fields, **options):
         """Return the response payload of an operation on an object."""
-        return self.call(kmip.operation(operation, kmip.identify(identifier), *fields), **options)
+        return self.call(kmip.make_batch_item(operation, kmip.make_unique_identifier(identifier), *fields), **options)
 
     def get(self, identifier):
         return kmip.read_material(self.apply(Operation.GET, identifier))
 
     def get_attributes(self, identifier, *names, **options):
-        payload = self.apply(Operation.GET_ATTRIBUTES, identifier, *kmip.name_attributes(*names), **options)
+        payload = self.apply(Operation.GET_ATTRIBUTES, identifier, *kmip.make_attribute_names(*names), **options)
         return kmip.read_attributes(payload)
 
     def locate(self, *fields, **options):
-        return kmip.read_identifiers(self.call(kmip.operation(Operation.LOCATE, *fields), **options))
+        return kmip.read_identifiers(self.call(kmip.make_batch_item(Operation.LOCATE, *fields), **options))
 
     def _read(self, size):
         data = b""

@@ -11,12 +11,12 @@ from tests.acceptance.kmip_setup import KmipClientFiles
 
 def register_secret(client: KmipClient, value: bytes) -> str:
     """Store a password under a name that follows from it, and return its identifier."""
-    return client.store(kmip.register(kmip.PASSWORD, value, kmip.attribute("Name", value.hex())))
+    return client.store(kmip.make_register_item(kmip.PASSWORD, value, kmip.make_attribute("Name", value.hex())))
 
 
 def locate_by_name(client: KmipClient, name: str) -> list[str]:
     """Return the identifiers of the objects with a name."""
-    return client.locate(kmip.attribute("Name", name))
+    return client.locate(kmip.make_attribute("Name", name))
 
 
 def store_secret(files: KmipClientFiles) -> dict[str, bytes]:

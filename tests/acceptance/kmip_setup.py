@@ -4,10 +4,12 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 
 KMIP_OPTIONS = ("--kmip", "--kmip-port", "0")
-CREATE_CERTIFICATE = "openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=nas -keyout nas.key -out nas.pem"
+CREATE_CERTIFICATE_COMMAND = (
+    "openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=nas -keyout nas.key -out nas.pem"
+)
 """How the guide creates the certificate of a client that has its own key."""
 
 
@@ -25,7 +27,7 @@ class KmipClientFiles(NamedTuple):
 
 def add_client(service: Service, name: str, directory: Path, *options: str, command="add-client") -> KmipClientFiles:
     """Add a client, or with the command ``renew`` a further certificate. The name must be new to the installation."""
-    result = keystead(
+    result = run_keystead_command(
         "kmip", command, name, "--output", str(directory), "--data", str(service.data), "--json", *options
     )
     assert result.returncode == 0, result.stderr

@@ -37,7 +37,7 @@ class Namespace:
         self.run("ip", "link", "set", "lo", "up")
 
     @contextmanager
-    def entered(self) -> Iterator[None]:
+    def enter(self) -> Iterator[None]:
         """Let this thread, and the threads and processes that it starts within the block, use this network."""
         before = os.open(_CURRENT_NAMESPACE, os.O_RDONLY)
         try:
@@ -49,7 +49,7 @@ class Namespace:
 
     def run(self, *command: str) -> None:
         """Run a command to its end."""
-        with self.entered():
+        with self.enter():
             subprocess.run(command, check=True)
 
     def drop(self, *chains: str, peers: Iterable[str] = ("0.0.0.0/0",)) -> None:
@@ -58,7 +58,7 @@ class Namespace:
             interface, peer = ("-i", "-s") if chain == "INPUT" else ("-o", "-d")
             self.run("iptables", "-w", "-A", chain, "!", interface, "lo", peer, ",".join(peers), "-j", "DROP")
 
-    def drop_nothing(self) -> None:
+    def stop_dropping(self) -> None:
         """Undo ``drop``."""
         self.run("iptables", "-w", "-F")
 
@@ -85,7 +85,7 @@ class Network:
         self._bridge.run("ip", "link", "add", "bridge", "type", "bridge")
         self._bridge.run("ip", "link", "set", "bridge", "up")
 
-    def join(self, name: str, address: str) -> Namespace:
+    def add_host(self, name: str, address: str) -> Namespace:
         """Return a new host. Its name has at most 13 characters."""
         host = Namespace()
         self._bridge.run("ip", "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", host.path)
@@ -109,7 +109,7 @@ class Network:
         self._bridge.run("ip", "link", "set", name, "master", "bridge")
 
     @contextmanager
-    def delayed(self, name: str, seconds: float, loss: float = 0.0) -> Iterator[None]:
+    def add_latency(self, name: str, seconds: float, loss: float = 0.0) -> Iterator[None]:
         """Add latency to each round trip to and from a host, and lose a share of its frames.
 
         Not every kernel has tc-netem, so this process does it.
@@ -121,7 +121,7 @@ class Network:
         self._bridge.run("ip", "link", "set", later, "master", "bridge", "up")
         stop = threading.Event()
         with ExitStack() as stack:
-            with self._bridge.entered():
+            with self._bridge.enter():
                 ends = [stack.enter_context(_open_packet_socket(one)) for one in (name, late)]
             forwarding = threading.Thread(target=_forward, args=(*ends, seconds / 2, loss, stop))
             forwarding.start()

@@ -55,7 +55,7 @@ class Backend:
         asyncio.run(run())
 
 
-def put_amended(client: Any, bucket: str, key: str) -> dict[str, str]:
+def put_object_with_metadata_update(client: Any, bucket: str, key: str) -> dict[str, str]:
     """Store an object that has an amendment; return the arguments that name this version."""
     name = {"Bucket": bucket, "Key": key}
     version = client.put_object(**name, Body=b"x").get("VersionId")
@@ -71,17 +71,17 @@ def begin_upload(client: Any, bucket: str, key: str) -> dict[str, str]:
     return upload
 
 
-def check_amendments_follow_their_versions(client: Any, backend: Backend) -> None:
+def check_metadata_updates_follow_their_versions(client: Any, backend: Backend) -> None:
     """Deletions remove amendments at once, the sweep removes the others, and noncurrent versions keep theirs."""
     bucket = "cleanup-versions"
     prefix = f"amendments/{bucket}/"
     client.create_bucket(Bucket=bucket)
-    put_amended(client, bucket, "overwritten")
+    put_object_with_metadata_update(client, bucket, "overwritten")
     client.put_object(Bucket=bucket, Key="overwritten", Body=b"y")
-    kept = [put_amended(client, bucket, "a") | {"VersionId": "null"}]
+    kept = [put_object_with_metadata_update(client, bucket, "a") | {"VersionId": "null"}]
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-    kept += [put_amended(client, bucket, key) for key in ("a", "a.txt", "a b+c/\u00e4")]
-    single, batched, expired = (put_amended(client, bucket, "a") for _ in range(3))
+    kept += [put_object_with_metadata_update(client, bucket, key) for key in ("a", "a.txt", "a b+c/\u00e4")]
+    single, batched, expired = (put_object_with_metadata_update(client, bucket, "a") for _ in range(3))
     client.delete_object(Bucket=bucket, Key="a")  # only adds a delete marker
     assert len(backend.list_records(prefix)) == len(kept) + 4
 
@@ -114,7 +114,7 @@ def check_uploads_leave_nothing(client: Any, backend: Backend) -> None:
     backend.sweep(days_later=2)
     assert backend.list_records("uploads/") == running
 
-    backend.client.delete_object(**put_amended(client, bucket, "expired"))
+    backend.client.delete_object(**put_object_with_metadata_update(client, bucket, "expired"))
     client.delete_bucket(Bucket=bucket)
     assert backend.list_records("uploads/") == before
     assert not backend.list_records(f"amendments/{bucket}/") | backend.list_records(f"amended/{bucket}")

@@ -77,7 +77,7 @@ class Probe:
         """Whether requests succeed again after what happened at a moment."""
         return self._served > max(since, self._failed) + RECOVERY_SECONDS
 
-    def failing_for(self, since: float) -> float:
+    def measure_failure_seconds(self, since: float) -> float:
         """Return the seconds from a moment to the last failure."""
         return max(self._failed - since, 0.0)
 
@@ -99,13 +99,13 @@ class KeyDisabler:
     def run(self, stop: threading.Event) -> None:
         """Disable keys until stopped."""
         while not stop.wait(REQUEST_INTERVAL_SECONDS):
-            self._close_a_key()
+            self._disable_and_try_new_key()
 
-    def _close_a_key(self) -> None:
+    def _disable_and_try_new_key(self) -> None:
         client = self._client
         key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
         alias = f"alias/{key}"
-        retry_until_success(lambda: self._name(alias, key))
+        retry_until_success(lambda: self._create_alias(alias, key))
         self._keys[alias] = key
         sealed = retry_until_success(lambda: client.encrypt(KeyId=alias, Plaintext=b"closed"))["CiphertextBlob"]
         retry_until_success(lambda: client.disable_key(KeyId=key))
@@ -113,13 +113,13 @@ class KeyDisabler:
         for name, front_end in self._front_ends.items():
             self.answers[name, get_outcome(front_end.decrypt, CiphertextBlob=sealed)] += 1
 
-    def _name(self, alias: str, key: str) -> None:
+    def _create_alias(self, alias: str, key: str) -> None:
         try:
             self._client.create_alias(AliasName=alias, TargetKeyId=key)
         except self._client.exceptions.AlreadyExistsException:  # created by an attempt whose response was lost
             assert self._client.describe_key(KeyId=alias)["KeyMetadata"]["KeyId"] == key
 
-    def require_closed(self, lagging: Collection[str] = ()) -> None:
+    def assert_keys_are_disabled(self, lagging: Collection[str] = ()) -> None:
         """Require that only ``lagging`` hosts could use a key, and that each alias still leads to its disabled key."""
         assert {name for name, code in self.answers if code == "DisabledException"} == set(self._front_ends)
         assert {name for name, code in self.answers if code == "served"} <= set(lagging)

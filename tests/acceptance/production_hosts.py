@@ -25,7 +25,7 @@ from keystead.host.service_names import (
     METRICS_SERVICE,
     STORAGE_SERVICE,
 )
-from tests.acceptance.service import keystead
+from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import find_free_port, make_clock_ahead_program
 
 PASSWORD = "one:two\\three\n"
@@ -57,7 +57,7 @@ class ProductionHost:
         """The address of its link."""
         return f"{self._reached_at}:{self.link_port}"
 
-    def make(self, command: str, *arguments: str) -> dict[str, Any]:
+    def provision(self, command: str, *arguments: str) -> dict[str, Any]:
         """Make its files, and return what the command reported."""
         password = self.root / "password"
         password.write_text(PASSWORD)
@@ -112,7 +112,7 @@ class ProductionHost:
             process.wait()
         self.processes.clear()
 
-    def client(self, credentials: dict[str, Any], service: str = "kms") -> Any:
+    def create_client(self, credentials: dict[str, Any], service: str = "kms") -> Any:
         """Return a client of its front end, storage service or identity service."""
         ports = {"s3": self._further_ports[STORAGE_SERVICE]} | dict.fromkeys(
             ("iam", "sts"), self._further_ports[IDENTITY_SERVICE]
@@ -130,7 +130,7 @@ class ProductionHost:
 
 def run_json_command(*command: str) -> dict[str, Any]:
     """Run a command, and return its JSON output."""
-    done = keystead(*command, "--json")
+    done = run_keystead_command(*command, "--json")
     assert done.returncode == 0, done.stderr
     report: dict[str, Any] = json.loads(done.stdout)
     return report

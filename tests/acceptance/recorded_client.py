@@ -53,7 +53,7 @@ class RecordedClient:
             record_error(self._history, call, time.monotonic(), error.response["Error"]["Code"])
             return None
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
-            self._history.unknown(call, type(error).__name__)
+            self._history.record_unknown_outcome(call, type(error).__name__)
             return None
         answer = make_response_entry(call, response, response["ResponseMetadata"]["RequestId"])
         record_success(self._history, call, time.monotonic(), answer)
@@ -73,14 +73,14 @@ class Worker:
 
     def run(self, stop: threading.Event) -> None:
         """Send requests until stopped."""
-        self._follow(self._workload.steps(), stop, self._pause)
+        self._run_script(self._workload.generate_requests(), stop, self._pause)
 
-    def read_again(self) -> None:
+    def decrypt_acknowledged_ciphertexts(self) -> None:
         """Decrypt every acknowledged ciphertext, once the service responds."""
         self._client.wait_until_served()  # keys are enabled again by requests that are sent only once
-        self._follow(self._workload.read_again(), threading.Event(), 0)
+        self._run_script(self._workload.read_again(), threading.Event(), 0)
 
-    def _follow(self, script: Script, stop: threading.Event, pause: float) -> None:
+    def _run_script(self, script: Script, stop: threading.Event, pause: float) -> None:
         answer: CallResponse | None = None
         try:
             request = next(script)

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import padding
 
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released_requests import replay
-from tests.acceptance.service import Service, keystead, send_raw_request
+from tests.acceptance.service import Service, run_keystead_command, send_raw_request
 
 DAY_SECONDS = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
@@ -55,7 +55,7 @@ class ReleasedInstallation:
         options = [option for option in self.then["options"] if option != "--storage"]
         self.then |= {"options": options, "s3": [], "later_s3": []}
 
-    def caller(self, service: Service, region: str, name: str = "root") -> OperationCaller:
+    def make_caller(self, service: Service, region: str, name: str = "root") -> OperationCaller:
         """Return a function that sends requests with credentials of the released installation."""
         return partial(call_operation, service.endpoint, self.then["credentials"][name], region)
 
@@ -116,7 +116,7 @@ def make_aws_environment(credentials: tuple[str, ...], region: str) -> dict[str,
 
 def run_successfully(*arguments: object) -> str:
     """Return the output of a command, which must succeed."""
-    ended = keystead(*map(str, arguments))
+    ended = run_keystead_command(*map(str, arguments))
     assert ended.returncode == 0, (arguments, ended.stdout, ended.stderr)
     return ended.stdout
 
@@ -200,7 +200,7 @@ def assert_keys_are_unchanged(released: ReleasedInstallation, service: Service, 
     """Assert that each account has the same keys, with all their metadata."""
     for region, accounts in released.then["keys"].items():
         for name, keys in accounts.items():
-            call_api = released.caller(service, region, name)
+            call_api = released.make_caller(service, region, name)
             lasting = {key: then for key, then in keys.items() if not is_due(then)}
             now = {key: describe_key_state(call_api, key, then) for key, then in lasting.items()}
             changed = {"materials"} if by_new_modules else set()
@@ -215,7 +215,7 @@ def make_unlock_member(released: ReleasedInstallation, service: Service, entry: 
     """Return the member that proves ownership of a suspended key; empty for other requests."""
     if "unlock" not in entry:
         return {}
-    call_api = released.caller(service, entry["region"], entry["by"])
+    call_api = released.make_caller(service, entry["region"], entry["by"])
     lock = b64decode(call_api("Keystead.DescribeSuspension", KeyId=entry["fields"]["KeyId"])["Lock"])
     owner: Any = serialization.load_pem_private_key(entry["unlock"].encode(), None)
     return {"LockKey": b64encode(owner.decrypt(lock, OAEP)).decode()}
@@ -235,7 +235,7 @@ def assert_signatures_verify(released: ReleasedInstallation, service: Service) -
     """Assert that both the recorded signatures and new ones verify."""
     for entry in released.then["signatures"]:
         members = {"KeyId": entry["key"], "Message": entry["message"], "SigningAlgorithm": entry["algorithm"]}
-        call_api = released.caller(service, entry["region"])
+        call_api = released.make_caller(service, entry["region"])
         for signature in (entry["signature"], call_api("Sign", **members)["Signature"]):
             assert call_api("Verify", Signature=signature, **members)["SignatureValid"], entry["what"]
 
@@ -243,7 +243,7 @@ def assert_signatures_verify(released: ReleasedInstallation, service: Service) -
 def assert_command_output_is_unchanged(released: ReleasedInstallation) -> None:
     """Assert that the ``--json`` output contains everything that was recorded."""
     for entry in released.then["commands"]:
-        ended = keystead(*entry["arguments"], "--data", str(released.data))
+        ended = run_keystead_command(*entry["arguments"], "--data", str(released.data))
         assert ended.returncode in entry["ok"], ended.stderr
         differences = list(find_differences(entry["told"], json.loads(ended.stdout), entry["what"]))
         assert not differences, differences
@@ -328,7 +328,7 @@ def look_up_events(call_api: OperationCaller, fields: Recorded) -> dict[str, Any
 def assert_events_are_found(released: ReleasedInstallation, service: Service) -> None:
     """Each recorded lookup finds the same events, and no others."""
     for lookup in released.then.get("lookups", []):
-        call_api = released.caller(service, lookup["region"], lookup["by"])
+        call_api = released.make_caller(service, lookup["region"], lookup["by"])
         found = retry_until_success(partial(look_up_events, call_api, lookup["fields"]))
         expected = {event_id: released.then["events"][lookup["by"]][event_id] for event_id in lookup["ids"]}
         assert found.keys() == expected.keys(), lookup["what"]
@@ -350,7 +350,7 @@ def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_
     if not by_new_modules:
         assert_command_output_is_unchanged(released)
     assert_responses_are_unchanged(released, service, released.then["later"])
-    call_api = released.caller(service, next(iter(released.then["keys"])))
+    call_api = released.make_caller(service, next(iter(released.then["keys"])))
     key = call_api("CreateKey")["KeyMetadata"]["KeyId"]
     blob = call_api("Encrypt", KeyId=key, Plaintext="bmV3")["CiphertextBlob"]
     assert call_api("Decrypt", CiphertextBlob=blob)["Plaintext"] == "bmV3"

@@ -38,11 +38,11 @@ from keystead.persistence.engine import is_postgresql_url, open_database_context
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.acceptance.aws_cli import start_aws_cli
 from tests.postgresql import PostgresqlServer, running_server
-from tests.simulators.policies import policy_allowing_shredding
+from tests.simulators.policies import make_shreddable_policy
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 READY_TIMEOUT_SECONDS = 60.0
-SHREDDABLE_POLICY = policy_allowing_shredding("000000000000")
+SHREDDABLE_POLICY = make_shreddable_policy("000000000000")
 """Lets the root user do everything with a key, including shredding it."""
 UNLIMITED_QUOTAS = ("--request-quota", "all=inf")
 """For tests that exceed an account's default request quotas."""
@@ -77,7 +77,7 @@ def prepare_database_environment(data: Path, *arguments: str) -> dict[str, str]:
         installation = DataDirectory(directory).read_installation()
         url = None if installation is None else installation.repository
         if url is None:
-            url = get_postgresql_server().url(get_postgresql_server().new_database())
+            url = get_postgresql_server().format_url(get_postgresql_server().create_database())
             if installation is not None:
                 move_repository(url, directory, as_json=True)
         urls.append(url)
@@ -120,7 +120,7 @@ def lose_repository(data: Path) -> None:
     """Empty the database or delete its file. The installation must be stopped."""
     repository = locate_repository(data)
     if is_postgresql_url(repository):
-        get_postgresql_server().empty(urlsplit(repository).path.removeprefix("/"))
+        get_postgresql_server().reset_database(urlsplit(repository).path.removeprefix("/"))
     else:
         for file in data.glob(f"{Path(repository).name}*"):
             file.unlink()
@@ -158,7 +158,7 @@ class Service:
             self.wait_for_line("ready")
             self.environment = build_client_environment(data)
         except BaseException:
-            self.end()
+            self.kill_all()
             raise
 
     def _read(self) -> None:
@@ -177,7 +177,7 @@ class Service:
                 line = None
             if line is None:
                 message = (
-                    f"keystead exited or timed out before printing {text!r}:\n{''.join(self.lines)}\n{self.logs()}"
+                    f"keystead exited or timed out before printing {text!r}:\n{''.join(self.lines)}\n{self.read_logs()}"
                 )
                 raise AssertionError(message)
             if text in line:
@@ -199,7 +199,7 @@ class Service:
             config=Config(**config),
         )
 
-    def s3(self, **config: Any) -> Any:
+    def create_s3_client(self, **config: Any) -> Any:
         """Return a boto3 client of the storage service for the root user."""
         return boto3.client(
             "s3",
@@ -210,14 +210,14 @@ class Service:
             config=Config(**config),
         )
 
-    def role(self, name: str) -> psutil.Process:
+    def find_process(self, name: str) -> psutil.Process:
         """Return the process of a service, or of ``supervise``."""
         for process in psutil.Process(self.process.pid).children(recursive=True):
             with suppress(psutil.NoSuchProcess):  # it has ended, and may be a zombie
                 command = " ".join(process.cmdline())
                 if f"{name}.toml" in command or (name == "supervise" and " supervise" in command):
                     return process
-        message = f"no process is running for {name}\n{self.logs()}"
+        message = f"no process is running for {name}\n{self.read_logs()}"
         raise AssertionError(message)
 
     @property
@@ -225,11 +225,11 @@ class Service:
         """The coordinator's address."""
         return f"unix:{self.data}/run/coordinator.sock"
 
-    def operator(self, name: str = "operator") -> OperatorIdentity:
+    def load_operator(self, name: str = "operator") -> OperatorIdentity:
         """Return the operator identity of the person or of a service."""
         return load_operator_identity(str(self.data / name / "operator_key"))
 
-    def logs(self) -> str:
+    def read_logs(self) -> str:
         """Return the services' logs."""
         return "\n".join(
             f"== {path.name}\n{path.read_text()[-4000:]}" for path in sorted((self.data / "logs").glob("*"))
@@ -241,7 +241,7 @@ class Service:
             self.process.send_signal(signal.SIGINT)
         return self.process.wait(30)
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         """Kill everything that is left of the service."""
         family = psutil.Process(self.process.pid).children(recursive=True) if self.process.poll() is None else []
         self.process.kill()
@@ -264,10 +264,10 @@ def running_keystead(
         yield service
         service.stop()
     except Exception:
-        print(service.logs())  # noqa: T201 - shown when the test fails
+        print(service.read_logs())  # noqa: T201 - shown when the test fails
         raise
     finally:
-        service.end()
+        service.kill_all()
 
 
 def call_extension_operation(
@@ -292,14 +292,14 @@ def send_raw_request(
     return body
 
 
-def keystead(*arguments: str) -> subprocess.CompletedProcess[str]:
+def run_keystead_command(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run a command to its end."""
     return subprocess.run(
         [sys.executable, "-m", "keystead", *arguments], capture_output=True, text=True, check=False, cwd=REPOSITORY
     )
 
 
-def policy_without_use(arn: str) -> str:
+def make_management_only_policy(arn: str) -> str:
     """Return a policy that lets an account manage a key, but denies using it."""
     root = {"AWS": f"arn:aws:iam::{arn.split(':')[4]}:root"}
     use = ["kms:Encrypt", "kms:Decrypt", "kms:GenerateDataKey", "kms:Sign"]
@@ -310,7 +310,7 @@ def policy_without_use(arn: str) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def aws(service: Service, *arguments: str, of: str = "kms") -> subprocess.CompletedProcess[str]:
+def run_aws_command(service: Service, *arguments: str, of: str = "kms") -> subprocess.CompletedProcess[str]:
     """Run an AWS CLI command with the variables of ``keystead env``."""
     environment = {**os.environ, **service.environment, "AWS_PAGER": ""}
     return subprocess.run(
@@ -320,5 +320,5 @@ def aws(service: Service, *arguments: str, of: str = "kms") -> subprocess.Comple
 
 def read_status_json(data: Path) -> dict[str, Any]:
     """Return the output of ``keystead status --json``."""
-    content: dict[str, Any] = json.loads(keystead("status", "--json", "--data", str(data)).stdout)
+    content: dict[str, Any] = json.loads(run_keystead_command("status", "--json", "--data", str(data)).stdout)
     return content

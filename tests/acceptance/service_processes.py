@@ -66,8 +66,8 @@ class ServiceProcesses:
         """Copy the template and configure it; ``coordinator`` holds fields of the coordinator's configuration."""
         shutil.copytree(create_template_directory(), data, ignore=shutil.ignore_patterns("*.sock", "*.keeper"))
         if is_postgresql_url(former := locate_repository(data)):
-            copied = get_postgresql_server().url(
-                get_postgresql_server().new_database(urlsplit(former).path.removeprefix("/"))
+            copied = get_postgresql_server().format_url(
+                get_postgresql_server().create_database(urlsplit(former).path.removeprefix("/"))
             )
             for file in (data / INSTALLATION_FILE, *(data / "run").glob("*.toml")):
                 file.write_text(file.read_text().replace(former, copied))
@@ -129,7 +129,7 @@ class ServiceProcesses:
             with suppress(Exception):
                 client.generate_random(NumberOfBytes=1)  # needs no key, whose record a test may have altered
                 return
-            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.logs()
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.read_logs()
             time.sleep(0.1)
 
     def kill(self, role: str) -> None:
@@ -145,20 +145,20 @@ class ServiceProcesses:
 
     def wait_until_killed(self, role: str) -> None:
         """Wait until a failpoint has killed the service."""
-        assert self.processes[role].wait(TIMEOUT_SECONDS) == -signal.SIGKILL, self.logs()
+        assert self.processes[role].wait(TIMEOUT_SECONDS) == -signal.SIGKILL, self.read_logs()
 
     def wait_until_stopped(self, role: str) -> None:
         """Wait until a failpoint has stopped the service."""
         process, begun = psutil.Process(self.processes[role].pid), time.monotonic()
         while process.status() != psutil.STATUS_STOPPED:
-            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.logs()
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.read_logs()
             time.sleep(0.01)
 
     def resume(self, role: str) -> None:
         """Continue a stopped service."""
         self.processes[role].send_signal(signal.SIGCONT)
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         """Kill every service."""
         for role in self.processes:
             self.kill(role)
@@ -174,7 +174,7 @@ class ServiceProcesses:
             config=Config(**config),
         )
 
-    def operator(self, name: str = "operator") -> OperatorIdentity:
+    def load_operator(self, name: str = "operator") -> OperatorIdentity:
         """Return the operator identity of the person or of a service."""
         return load_operator_identity(str(self.data / name / "operator_key"))
 
@@ -183,7 +183,7 @@ class ServiceProcesses:
         """The coordinator's address."""
         return f"unix:{self.data}/run/coordinator.sock"
 
-    def logs(self) -> str:
+    def read_logs(self) -> str:
         """Return the end of each service's log."""
         return "\n".join(
             f"== {log_file.name}\n{log_file.read_text()[-4000:]}" for log_file in sorted((self.data / "logs").glob("*"))
@@ -198,7 +198,7 @@ def running_services(data: Path, **coordinator: Any) -> Iterator[ServiceProcesse
         roles.start_all()
         yield roles
     finally:
-        roles.end()
+        roles.kill_all()
 
 
 def reconfigure(path: Path, kind: Any, **changed: Any) -> None:

@@ -37,7 +37,7 @@ class StorageProcess:
         reconfigure(self._configuration, StorageConfiguration, **fields)
         self._process: subprocess.Popen[bytes] | None = None
 
-    def s3(self, **config: Any) -> Any:
+    def create_s3_client(self, **config: Any) -> Any:
         """Return a boto3 client for the root user."""
         return boto3.client(
             "s3",
@@ -54,7 +54,10 @@ class StorageProcess:
         log = self._data / "logs" / f"{self._configuration.stem}.log"
         with log.open("ab") as file:
             self._process = subprocess.Popen(command, cwd=self._data, stdout=file, stderr=file)
-        client, deadline = self.s3(retries={"total_max_attempts": 1}), time.monotonic() + _START_TIMEOUT_SECONDS
+        client, deadline = (
+            self.create_s3_client(retries={"total_max_attempts": 1}),
+            time.monotonic() + _START_TIMEOUT_SECONDS,
+        )
         while True:
             try:
                 client.list_buckets()

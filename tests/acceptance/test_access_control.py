@@ -10,11 +10,11 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from tests.acceptance.service import Service, running_keystead
-from tests.acceptance.test_principals import principal_command
+from tests.acceptance.test_principals import run_principal_command
 
 pytestmark = pytest.mark.slow
 
-IDENTITY = ("--identity", "--identity-port", "0")
+IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
 
 def create_client(service: Service, name: str, credentials: dict[str, str] | None = None) -> Any:
@@ -39,12 +39,16 @@ def read_status(call: Any, **members: Any) -> int:
 
 
 @pytest.mark.xdist_group("storage")
-def test_a_session_for_objects_alone_uses_the_default_key_and_learns_no_names(storage: Service, tmp_path: Path) -> None:
+def test_a_session_with_only_object_permissions_uses_the_default_key_and_learns_no_names(
+    storage: Service, tmp_path: Path
+) -> None:
     bucket, policy = "session-for-objects", tmp_path / "policy.json"
-    storage.s3().create_bucket(Bucket=bucket)
+    storage.create_s3_client().create_bucket(Bucket=bucket)
     policy.write_text(json.dumps({"Statement": {"Effect": "Allow", "Action": "s3:*Object*", "Resource": "*"}}))
-    principal_command(storage, "put", "role/objects", "--policy", str(policy), "--json")
-    session = principal_command(storage, "session", "role/objects", "--name", "job", "--policy", str(policy), "--json")
+    run_principal_command(storage, "put", "role/objects", "--policy", str(policy), "--json")
+    session = run_principal_command(
+        storage, "session", "role/objects", "--name", "job", "--policy", str(policy), "--json"
+    )
     limited = create_client(storage, "s3", session)
     limited.put_object(Bucket=bucket, Key="there", Body=b"content")
     assert limited.get_object(Bucket=bucket, Key="there")["Body"].read() == b"content"
@@ -52,19 +56,19 @@ def test_a_session_for_objects_alone_uses_the_default_key_and_learns_no_names(st
         read_status(create_client(storage, "kms", session).generate_data_key, KeyId="alias/aws/s3", NumberOfBytes=32)
         == 400
     )
-    for s3, status in ((limited, 403), (storage.s3(), 404)):
+    for s3, status in ((limited, 403), (storage.create_s3_client(), 404)):
         for call in (s3.get_object, s3.head_object, s3.get_object_tagging):
             assert read_status(call, Bucket=bucket, Key="missing") == status
         assert read_status(s3.copy_object, Bucket=bucket, Key="copy", CopySource=f"{bucket}/missing") == status
 
 
 def test_the_use_of_an_access_key_outlasts_a_restart_and_iam_has_the_configured_quota(tmp_path: Path) -> None:
-    with running_keystead(tmp_path / "data", *IDENTITY) as service:
+    with running_keystead(tmp_path / "data", *IDENTITY_OPTIONS) as service:
         iam = create_client(service, "iam")
         iam.create_user(UserName="busy")
         key = iam.create_access_key(UserName="busy")["AccessKey"]
         assert read_status(create_client(service, "kms", key).list_keys) == 400
-    with running_keystead(tmp_path / "data", *IDENTITY, "--request-quota", "IamChanges=0.001") as service:
+    with running_keystead(tmp_path / "data", *IDENTITY_OPTIONS, "--request-quota", "IamChanges=0.001") as service:
         iam = create_client(service, "iam")
         iam.create_user(UserName="first")
         with pytest.raises(ClientError, match="Throttling"):

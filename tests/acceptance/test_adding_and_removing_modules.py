@@ -10,8 +10,8 @@ import pytest
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.observed_modules import record_installed_states
-from tests.acceptance.service import Service, keystead, read_status_json, running_keystead
-from tests.acceptance.test_chaos import SEED, loaded
+from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
+from tests.acceptance.test_chaos import SEED, run_load
 from tests.simulators.history import CallOutcome
 
 pytestmark = pytest.mark.slow
@@ -21,14 +21,14 @@ def wait_for_states(service: Service, states: dict[str, str]) -> None:
     """Return once every module has this state; fails after a while."""
     limit = time.monotonic() + 60
     while (found := {one["name"]: one["state"] for one in read_status_json(service.data)["modules"]}) != states:
-        assert time.monotonic() < limit, (found, service.logs())
+        assert time.monotonic() < limit, (found, service.read_logs())
         threading.Event().wait(0.2)
 
 
-def module(service: Service, *arguments: str) -> str:
+def run_module_command(service: Service, *arguments: str) -> str:
     """Run a ``keystead module`` command, which must succeed, and return its output."""
-    ended = keystead("module", *arguments, "--data", str(service.data))
-    assert ended.returncode == 0, ended.stdout + ended.stderr + service.logs()
+    ended = run_keystead_command("module", *arguments, "--data", str(service.data))
+    assert ended.returncode == 0, ended.stdout + ended.stderr + service.read_logs()
     return ended.stdout + ended.stderr
 
 
@@ -37,21 +37,23 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
     """A third module is created, approved and added; then the first is removed."""
     with running_marked_service(tmp_path) as service:
         key = str(service.data / "operator" / "operator_key")
-        with loaded(service, SEED) as load:
+        with run_load(service, SEED) as load:
             load.wait_until_served(time.monotonic())
             record_installed_states(service.data, load.history)
-            refused = keystead("module", "add", "--data", str(service.data), "--sign-with", key)
+            refused = run_keystead_command("module", "add", "--data", str(service.data), "--sign-with", key)
             assert refused.returncode == ExitStatus.FAILED
             shown = refused.stderr.split("its fingerprint is ")[1].splitlines()[0]
             assert shown in (service.data / "logs" / "module-3.log").read_text()
-            wrong = keystead("module", "add", "--data", str(service.data), "--sign-with", key, "--fingerprint", "0000")
+            wrong = run_keystead_command(
+                "module", "add", "--data", str(service.data), "--sign-with", key, "--fingerprint", "0000"
+            )
             assert wrong.returncode == ExitStatus.REFUSED
             assert "does not match" in wrong.stderr
-            module(service, "add", "--sign-with", key, "--fingerprint", shown)
+            run_module_command(service, "add", "--sign-with", key, "--fingerprint", shown)
             wait_for_states(service, {"module-1": "live", "module-2": "live", "module-3": "live"})
             record_installed_states(service.data, load.history)
-            former = service.role("module-1")
-            module(service, "remove", "module-1", "--sign-with", key)
+            former = service.find_process("module-1")
+            run_module_command(service, "remove", "module-1", "--sign-with", key)
             wait_for_states(service, {"module-2": "live", "module-3": "live"})
             psutil.wait_procs([former], timeout=30)
             assert not former.is_running()
@@ -61,4 +63,4 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
     with running_keystead(tmp_path / "data") as service:
         wait_for_states(service, {"module-2": "live", "module-3": "live"})
         with pytest.raises(AssertionError, match="no process is running"):
-            service.role("module-1")
+            service.find_process("module-1")

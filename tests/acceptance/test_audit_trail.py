@@ -7,24 +7,24 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 
 pytestmark = pytest.mark.slow
 
 CONTEXT = {"app": "pay"}
 
 
-def event(service: Service, answer: dict[str, Any]) -> dict[str, Any]:
+def find_event(service: Service, answer: dict[str, Any]) -> dict[str, Any]:
     """Return the only event with the request id of an answer."""
     request = answer["ResponseMetadata"]["RequestId"]
-    shown = keystead("audit", "show", "--data", str(service.data), "--request", request, "--json")
+    shown = run_keystead_command("audit", "show", "--data", str(service.data), "--request", request, "--json")
     assert shown.returncode == 0, shown.stderr
     found: dict[str, Any] = json.loads(shown.stdout)
     assert found["requestID"] == request
     return found
 
 
-def refused(call: Callable[..., Any], **members: Any) -> dict[str, Any]:
+def expect_error(call: Callable[..., Any], **members: Any) -> dict[str, Any]:
     """Return the error of a call that fails."""
     with pytest.raises(ClientError) as caught:
         call(**members)
@@ -37,16 +37,16 @@ def test_each_request_is_found_by_its_request_id(service: Service) -> None:
     made = kms.create_key()
     arn = made["KeyMetadata"]["Arn"]
     sealed = kms.encrypt(KeyId=arn, Plaintext=b"plain", EncryptionContext=CONTEXT)
-    failed = refused(kms.decrypt, CiphertextBlob=sealed["CiphertextBlob"])
+    failed = expect_error(kms.decrypt, CiphertextBlob=sealed["CiphertextBlob"])
     for answer, name, code in (
         (made, "CreateKey", None),
         (sealed, "Encrypt", None),
         (failed, "Decrypt", "InvalidCiphertextException"),
     ):
-        found = event(service, answer)
+        found = find_event(service, answer)
         assert (found["eventName"], found.get("errorCode")) == (name, code)
         assert [resource["ARN"] for resource in found["resources"]] == [arn]
-    assert event(service, sealed)["requestParameters"] == {"encryptionContext": CONTEXT}
-    verified = keystead("audit", "verify", "--data", str(service.data), "--json")
+    assert find_event(service, sealed)["requestParameters"] == {"encryptionContext": CONTEXT}
+    verified = run_keystead_command("audit", "verify", "--data", str(service.data), "--json")
     assert verified.returncode == 0, verified.stderr
     assert sum(trail["uses"] for trail in json.loads(verified.stdout)) >= len((made, sealed, failed))

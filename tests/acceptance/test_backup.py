@@ -11,21 +11,21 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
-from tests.acceptance.service import Service, keystead, query_repository, running_keystead
-from tests.acceptance.test_chaos import SEED, family_of, loaded
+from tests.acceptance.service import Service, query_repository, run_keystead_command, running_keystead
+from tests.acceptance.test_chaos import SEED, list_process_tree, run_load
 from tests.acceptance.test_regions import FAR, NEAR
 
 pytestmark = pytest.mark.slow
 
 
-def sealed(service: Service) -> tuple[str, bytes]:
+def create_key_and_ciphertext(service: Service) -> tuple[str, bytes]:
     """Return a new key and a ciphertext."""
     client = service.create_client()
     key = client.create_key()["KeyMetadata"]["KeyId"]
     return key, client.encrypt(KeyId=key, Plaintext=b"before the loss")["CiphertextBlob"]
 
 
-def opened(service: Service, ciphertext: bytes) -> bytes:
+def decrypt(service: Service, ciphertext: bytes) -> bytes:
     """Return the decrypted ciphertext."""
     plaintext: bytes = service.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"]
     return plaintext
@@ -35,12 +35,12 @@ def opened(service: Service, ciphertext: bytes) -> bytes:
 def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp_path: Path) -> None:
     """The modules restart on their encrypted files."""
     with running_keystead(tmp_path / "data") as service:
-        _, ciphertext = sealed(service)
-        for process in (family := family_of(service)):
+        _, ciphertext = create_key_and_ciphertext(service)
+        for process in (family := list_process_tree(service)):
             process.kill()
         psutil.wait_procs(family[1:], timeout=10)
     with running_keystead(tmp_path / "data") as service:
-        assert opened(service, ciphertext) == b"before the loss"
+        assert decrypt(service, ciphertext) == b"before the loss"
 
 
 @pytest.mark.timeout(300)
@@ -48,28 +48,32 @@ def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -
     """The backup is taken while clients work and a module joins. The restore reports what is missing from it."""
     data, backup = tmp_path / "data", tmp_path / "backup.tar"
     with running_marked_service(tmp_path) as service:
-        _, ciphertext = sealed(service)
-        with loaded(service, SEED) as load:
+        _, ciphertext = create_key_and_ciphertext(service)
+        with run_load(service, SEED) as load:
             load.wait_until_served(time.monotonic())
-            taken = keystead("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
+            taken = run_keystead_command("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
             assert taken.returncode == 0, taken.stderr
         assert query_repository(data, "SELECT version FROM backups") == [(1,)]
         assert backup.stat().st_mode & 0o777 == 0o600
         operator = str(data / "operator" / "operator_key")
-        added = keystead("domain", "request", "--data", str(data), "--sign-with", operator, "add-domain-key")
+        added = run_keystead_command(
+            "domain", "request", "--data", str(data), "--sign-with", operator, "add-domain-key"
+        )
         assert added.returncode == 0, added.stderr
         service.stop()
     shutil.copytree(data, tmp_path / "lost", ignore=shutil.ignore_patterns("*.sock"))
-    response = keystead("restore", str(backup), "--data", str(data), "--against", str(data), "--dry-run")
+    response = run_keystead_command("restore", str(backup), "--data", str(data), "--against", str(data), "--dry-run")
     assert response.returncode == 0, response.stderr
     assert "a restore loses version 2 of the domain" in response.stderr
-    assert keystead("restore", str(backup), "--data", str(data)).returncode == ExitStatus.REFUSED  # it is not empty
+    assert (
+        run_keystead_command("restore", str(backup), "--data", str(data)).returncode == ExitStatus.REFUSED
+    )  # it is not empty
     shutil.rmtree(data)
-    restored = keystead("restore", str(backup), "--data", str(data))
+    restored = run_keystead_command("restore", str(backup), "--data", str(data))
     assert restored.returncode == 0, restored.stderr
     with running_keystead(data) as service:
-        assert opened(service, ciphertext) == b"before the loss"
-        report = json.loads(keystead("status", "--json", "--data", str(data)).stdout)
+        assert decrypt(service, ciphertext) == b"before the loss"
+        report = json.loads(run_keystead_command("status", "--json", "--data", str(data)).stdout)
         assert {one["state"] for one in report["modules"]} == {"live"}
 
 
@@ -84,39 +88,41 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
         for region in places:
             key = service.create_client(region).create_key()["KeyMetadata"]["KeyId"]
             sealed_there[region] = service.create_client(region).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
-        _rotation(data / places[FAR], "begin")
-        while not any(one.status() == psutil.STATUS_STOPPED for one in family_of(service)):
+        _run_rotation_command(data / places[FAR], "begin")
+        while not any(one.status() == psutil.STATUS_STOPPED for one in list_process_tree(service)):
             time.sleep(0.05)
         service.create_client(FAR).create_key()  # under the new domain key; the other one still rests under the former
-        needed = {region: _backed_up(data / place, tmp_path / region) for region, place in places.items()}
+        needed = {region: _create_backup(data / place, tmp_path / region) for region, place in places.items()}
         assert {region: len(keys) for region, keys in needed.items()} == {NEAR: 1, FAR: 2}
-        for process in family_of(service):
+        for process in list_process_tree(service):
             process.kill()
-    response = keystead("restore", str(tmp_path / NEAR), "--data", str(restored), "--against", str(data), "--dry-run")
+    response = run_keystead_command(
+        "restore", str(tmp_path / NEAR), "--data", str(restored), "--against", str(data), "--dry-run"
+    )
     assert f"a restore loses the region {FAR}" in response.stderr
     for region, place in places.items():
-        made = keystead("restore", str(tmp_path / region), "--data", str(restored / place))
+        made = run_keystead_command("restore", str(tmp_path / region), "--data", str(restored / place))
         assert made.returncode == 0, made.stderr
         assert f"next: keystead up --data {restored}\n" in made.stderr
     with running_keystead(restored) as service:
         for region, ciphertext in sealed_there.items():
             assert service.create_client(region).decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
         limit = time.monotonic() + 60
-        while _rotation(restored / places[FAR], "status")["stage"] != "resealed":
-            assert time.monotonic() < limit, service.logs()
+        while _run_rotation_command(restored / places[FAR], "status")["stage"] != "resealed":
+            assert time.monotonic() < limit, service.read_logs()
 
 
-def _backed_up(data: Path, target: Path) -> list[str]:
+def _create_backup(data: Path, target: Path) -> list[str]:
     """Take a backup, and return the domain keys that it needs."""
-    taken = keystead("backup", "--data", str(data), "--to", str(target), "--with-root-slots", "--json")
+    taken = run_keystead_command("backup", "--data", str(data), "--to", str(target), "--with-root-slots", "--json")
     assert taken.returncode == 0, taken.stderr
     needed: list[str] = json.loads(taken.stdout)["domain_keys"]
     return needed
 
 
-def _rotation(data: Path, *words: str) -> dict[str, Any]:
+def _run_rotation_command(data: Path, *words: str) -> dict[str, Any]:
     """Send an order about a region's rotation, or return its status."""
-    ended = keystead("rotation", *words, "--data", str(data), "--json")
+    ended = run_keystead_command("rotation", *words, "--data", str(data), "--json")
     assert ended.returncode == 0, ended.stderr
     status: dict[str, Any] = json.loads(ended.stdout)
     return status

@@ -29,14 +29,14 @@ from tests.simulators.workload import ClientRequest
 pytestmark = pytest.mark.slow
 
 VICTIMS = ("module-1", "module-2", "coordinator", "cryptography", "authentication", "supervise")
-WORKERS = 4
-ROUNDS = choose_repetitions(2, 20)
+WORKER_COUNT = 4
+KILLS_PER_VICTIM = choose_repetitions(2, 20)
 """How often each victim is killed."""
-PAUSE = 1.5
+PAUSE_SECONDS = 1.5
 SEED = int(os.environ.get("KEYSTEAD_SEED", "20250617"))
 OWNER = "owner"
 """Of the client, in the history."""
-BETWEEN_KEYS = 0.5
+SHRED_INTERVAL_SECONDS = 0.5
 """Seconds between two keys."""
 
 
@@ -52,25 +52,27 @@ class KeyOwner:
 
     def run(self, stop: threading.Event) -> None:
         """Shred keys until stopped."""
-        self._end_a_key()
-        while not stop.wait(BETWEEN_KEYS):
-            self._end_a_key()
+        self._create_and_shred_key()
+        while not stop.wait(SHRED_INTERVAL_SECONDS):
+            self._create_and_shred_key()
 
-    def read_again(self) -> None:
+    def decrypt_acknowledged_ciphertexts(self) -> None:
         """Try to use every shredded key."""
         for key, sealed in self._sealed.items():
             self._client.call(ClientRequest("Encrypt", {"KeyId": key, "Plaintext": b"again"}))
             self._client.call(ClientRequest("Decrypt", {"CiphertextBlob": sealed}))
 
-    def _end_a_key(self) -> None:
-        key = self._answered(ClientRequest("CreateKey", {"Policy": SHREDDABLE_POLICY})).key_id
-        self._sealed[key] = self._answered(ClientRequest("Encrypt", {"KeyId": key, "Plaintext": b"ended"})).ciphertext
+    def _create_and_shred_key(self) -> None:
+        key = self._call_until_success(ClientRequest("CreateKey", {"Policy": SHREDDABLE_POLICY})).key_id
+        self._sealed[key] = self._call_until_success(
+            ClientRequest("Encrypt", {"KeyId": key, "Plaintext": b"ended"})
+        ).ciphertext
         limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
-        while not self._is_ended(key):
+        while not self._try_shred(key):
             assert time.monotonic() < limit, "a key cannot be ended"
         self._history.ended[key] = time.monotonic()
 
-    def _answered(self, request: ClientRequest) -> CallResponse:
+    def _call_until_success(self, request: ClientRequest) -> CallResponse:
         limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
         while True:
             answer = self._client.call(request)
@@ -78,7 +80,7 @@ class KeyOwner:
                 return answer
             assert time.monotonic() < limit, f"{request.operation} is not answered"
 
-    def _is_ended(self, key: str) -> bool:
+    def _try_shred(self, key: str) -> bool:
         """Request the shredding once; return whether it was acknowledged."""
         try:
             call_extension_operation(self._service.endpoint, self._service.environment, "ShredKey", {"KeyId": key})
@@ -95,7 +97,7 @@ class Load:
         self._service = service
         self._stop = threading.Event()
         self._clients: list[Worker | KeyOwner] = [
-            Worker(service, self.history, number, seed) for number in range(WORKERS)
+            Worker(service, self.history, number, seed) for number in range(WORKER_COUNT)
         ]
         self._threads: list[threading.Thread] = []
 
@@ -115,17 +117,17 @@ class Load:
         for thread in self._threads:
             thread.join()
 
-    def read_again(self) -> None:
+    def recheck_keys_and_ciphertexts(self) -> None:
         """Use every key and decrypt every acknowledged ciphertext, of shredded keys too."""
         record_installed_states(self._service.data, self.history)
         self.history.closing = time.monotonic()
         for client in self._clients:
-            client.read_again()
+            client.decrypt_acknowledged_ciphertexts()
 
-    def look_outside(self) -> None:
+    def record_exposures(self) -> None:
         """Record the service's files and output, and the secrets that must not be in them."""
         self.history.secrets = {name: MARKS[name] for name in count_marked_secrets(self._service) if name != "root"}
-        self.history.expose(collect_exposures(self._service))
+        self.history.record_exposures(collect_exposures(self._service))
 
     def wait_until_served(self, since: float) -> None:
         """Return once a call succeeded that began after a moment; fails after a minute."""
@@ -134,7 +136,7 @@ class Load:
             assert time.monotonic() < limit, "nothing is served"
             threading.Event().wait(0.01)
 
-    def wait_until_a_key_was_closed(self) -> None:
+    def wait_until_a_key_was_made_unusable(self) -> None:
         """Return once there is a call to check I9 with; fails after a minute."""
         limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
         while not any(map(is_closing_call, self.history.calls)):
@@ -143,7 +145,7 @@ class Load:
 
 
 @contextmanager
-def loaded(service: Service, seed: int) -> Iterator[Load]:
+def run_load(service: Service, seed: int) -> Iterator[Load]:
     """Run the load for the duration of the block, then use every key again and check all invariants.
 
     The service must run with marked secrets.
@@ -153,15 +155,15 @@ def loaded(service: Service, seed: int) -> Iterator[Load]:
     load.start()
     try:
         yield load
-        load.wait_until_a_key_was_closed()
+        load.wait_until_a_key_was_made_unusable()
     finally:
         load.stop()
-    load.read_again()
+    load.recheck_keys_and_ciphertexts()
     print(Counter((call.fate.value, call.code) for call in load.history.calls))  # noqa: T201 -- shown when it fails
-    load.look_outside()
+    load.record_exposures()
     refused = [call for call in load.history.calls if call.fate is CallOutcome.REFUSED]
     odd = {call.code for call in refused if call.client != OWNER} - CLOSED_KEY_ERRORS - {ACCESS_DENIED}
-    assert odd == set(), service.logs()
+    assert odd == set(), service.read_logs()
     read_audit_trails(service.data, load.history)
     check_invariants(load.history).require(*CHECKS)
 
@@ -171,16 +173,16 @@ def loaded(service: Service, seed: int) -> Iterator[Load]:
 def test_acknowledged_changes_survive_kills_at_random_moments(tmp_path: Path) -> None:
     """Each process is killed repeatedly under load, and the service recovers each time."""
     dice = random.Random(SEED)
-    victims = [name for name in VICTIMS for _ in range(ROUNDS)]
+    victims = [name for name in VICTIMS for _ in range(KILLS_PER_VICTIM)]
     dice.shuffle(victims)
     print(f"seed {SEED}: {victims}")  # noqa: T201 -- pytest shows it when the test fails
     with running_marked_service(tmp_path) as service:
         probe = Probe(service)
-        with loaded(service, SEED) as load:
+        with run_load(service, SEED) as load:
             for name in victims:
                 threading.Event().wait(dice.uniform(0.05, 0.8))
                 victim = wait_for_service_process(service, name)
-                probe.downtime_since(kill(victim))
+                probe.measure_downtime_since(kill(victim))
                 wait_for_service_process(service, name, other_than=victim.pid)
                 record_installed_states(service.data, load.history)
         assert service.stop() == 0
@@ -190,14 +192,14 @@ def test_acknowledged_changes_survive_kills_at_random_moments(tmp_path: Path) ->
 def test_the_other_module_serves_while_one_is_stopped(tmp_path: Path) -> None:
     """When the module continues, nothing is executed twice or with outdated keys."""
     with running_marked_service(tmp_path) as service:
-        with loaded(service, SEED) as load:
+        with run_load(service, SEED) as load:
             for name in ("module-1", "module-2", "module-1"):
                 load.wait_until_served(time.monotonic())
                 victim = wait_for_service_process(service, name)
                 stopped = time.monotonic()
                 victim.suspend()
-                threading.Event().wait(PAUSE)
-                load.wait_until_served(stopped + PAUSE)
+                threading.Event().wait(PAUSE_SECONDS)
+                load.wait_until_served(stopped + PAUSE_SECONDS)
                 victim.resume()
         assert service.stop() == 0
 
@@ -207,24 +209,24 @@ def test_the_service_recovers_after_a_process_was_stopped(tmp_path: Path) -> Non
     """For longer than the deadlines of requests; nothing is lost."""
     with running_marked_service(tmp_path) as service:
         probe = Probe(service)
-        with loaded(service, SEED) as load:
+        with run_load(service, SEED) as load:
             for name in ("cryptography", "authentication", "coordinator"):
                 load.wait_until_served(time.monotonic())
-                victim = service.role(name)
+                victim = service.find_process(name)
                 victim.suspend()
-                threading.Event().wait(2 * PAUSE)
+                threading.Event().wait(2 * PAUSE_SECONDS)
                 victim.resume()
-                probe.downtime_since(time.monotonic())
+                probe.measure_downtime_since(time.monotonic())
         assert service.stop() == 0
 
 
-def family_of(service: Service) -> list[psutil.Process]:
+def list_process_tree(service: Service) -> list[psutil.Process]:
     """Return every process of the service."""
     outermost = psutil.Process(service.process.pid)
     return [outermost, *outermost.children(recursive=True)]
 
 
-def left_of(family: list[psutil.Process]) -> list[str]:
+def find_surviving_processes(family: list[psutil.Process]) -> list[str]:
     """Return the processes that still run after they had time to end."""
     _, alive = psutil.wait_procs(family[1:], timeout=10)
     return [" ".join(process.cmdline()) for process in alive if process.status() != psutil.STATUS_ZOMBIE]
@@ -234,25 +236,25 @@ def left_of(family: list[psutil.Process]) -> list[str]:
 def test_an_orderly_stop_leaves_no_process(tmp_path: Path, number: signal.Signals) -> None:
     """Even under load, the exit status is 0."""
     with running_keystead(tmp_path / "data") as service:
-        family = family_of(service)
+        family = list_process_tree(service)
         load = Load(service, SEED)
         load.start()
         load.wait_until_served(time.monotonic())
         service.process.send_signal(number)
         assert service.process.wait(30) == 0
-        assert left_of(family) == []
+        assert find_surviving_processes(family) == []
         load.stop()
 
 
 def test_killing_the_outermost_process_leaves_no_orphan(tmp_path: Path) -> None:
     """Every role ends, and the service can restart in the same directory."""
     with running_keystead(tmp_path / "data") as service:
-        family = family_of(service)
+        family = list_process_tree(service)
         sealed = service.create_client().encrypt(
             KeyId=service.create_client().create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept"
         )["CiphertextBlob"]
         service.process.kill()
         service.process.wait(30)
-        assert left_of(family) == []
+        assert find_surviving_processes(family) == []
     with running_keystead(tmp_path / "data") as again:
         assert again.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"

@@ -18,7 +18,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.services.storage.object_store import ObjectStore
 from tests.acceptance.object_cleanup import Backend
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -32,7 +32,9 @@ def backend(storage: Service) -> Backend:
 
 def check_store(url: str, credentials: Path, *options: str) -> subprocess.CompletedProcess[str]:
     """Run the command."""
-    return keystead("objects", "check-store", "--object-store", url, "--credentials", str(credentials), *options)
+    return run_keystead_command(
+        "objects", "check-store", "--object-store", url, "--credentials", str(credentials), *options
+    )
 
 
 def list_temporary_buckets(backend: Backend) -> list[str]:

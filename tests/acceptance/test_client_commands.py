@@ -78,7 +78,7 @@ def get_metadata(client, name: str):
     return client.request("DescribeKey", KeyId=f"alias/{name}")["KeyMetadata"]
 
 
-def answer(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+def type_at_next_prompt(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Type a line at the next question."""
     terminal = io.StringIO(f"{text}\n")
     terminal.isatty = lambda: True
@@ -142,10 +142,10 @@ def test_shred_explains_the_permission_and_asks_first(shell: Shell, client, name
     assert "kms:* does not include keystead:ShredKey" in denied
     shell.run(*denied.rpartition("run: keystead ")[2].split())
     assert "--yes" in shell.run("key", "shred", name, status=ExitStatus.REFUSED), "without a terminal"
-    answer(monkeypatch, "")
+    type_at_next_prompt(monkeypatch, "")
     assert "Nobody can undo this" in shell.run("key", "shred", name, status=ExitStatus.REFUSED)
     assert get_metadata(client, name)["KeyState"] == "Enabled"
-    answer(monkeypatch, "yes")
+    type_at_next_prompt(monkeypatch, "yes")
     shell.run("key", "shred", name)
     assert "shredded" in shell.run("decrypt", "message", status=ExitStatus.NOT_FOUND)
     shell.run("key", "create", name)

@@ -26,13 +26,13 @@ from tests.acceptance.console_data import (
     encode_owner_public_key,
 )
 from tests.acceptance.production_hosts import retry_until_success
-from tests.acceptance.service import call_extension_operation, keystead, running_keystead
+from tests.acceptance.service import call_extension_operation, run_keystead_command, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console"), pytest.mark.timeout(300)]
 
-SCRIPT = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
+XSS_PAYLOAD = '<img src=x onerror="window.ran=1"><script>window.ran=1</script>'
 FORMULA = "=HYPERLINK(A1)+cmd|' /C calc'!A0"
-DAY_OF_EVENTS = 3_000
+EVENTS_PER_DAY = 3_000
 TAG = "=1+2@SUM"
 """Tags and aliases have few of the characters that descriptions can have."""
 
@@ -49,15 +49,15 @@ def kms(service):
 
 
 @pytest.fixture(scope="module")
-def company(service):
+def company_keys(service):
     """Return the ARNs of realistic keys by alias. One of the keys has a day of events."""
     arns = create_company_keys(service)
-    add_day_of_events(service, [arns["payments/cards"]], DAY_OF_EVENTS)
+    add_day_of_events(service, [arns["payments/cards"]], EVENTS_PER_DAY)
     return arns
 
 
 @pytest.fixture(scope="module")
-def served(service):
+def console_server(service):
     with run_console(service.environment, service.data.parent) as served:
         yield served
 
@@ -89,20 +89,20 @@ def tabs(context):
 
 
 @pytest.fixture
-def page(tabs, served):
+def page(tabs, console_server):
     """Return a tab of the root user that shows the keys."""
-    page = tabs(served.next_link())
+    page = tabs(console_server.get_sign_in_link())
     wait_until_idle(page)
     return page
 
 
-def go(page, view):
+def open_view(page, view):
     """Show a view anew."""
     page.evaluate("(view) => new Promise((done) => { onhashchange = () => done(); location.hash = view })", view)
     wait_until_idle(page)
 
 
-def change(page, label, done, **fields):
+def confirm_change(page, label, done, **fields):
     """Choose a change, and confirm it."""
     page.get_by_role("button", name=label, exact=True).click()
     for name, value in fields.items():
@@ -121,10 +121,15 @@ def tab_to(page, name):
     pytest.fail(f"the keyboard does not reach {name}")
 
 
-def put(service, principal, *actions):
+def put_principal(service, principal, *actions):
     policy = service.data.parent / "policy.json"
     policy.write_text(json.dumps({"Statement": {"Effect": "Allow", "Action": actions, "Resource": "*"}}))
-    assert keystead("principal", "put", principal, "--policy", str(policy), "--data", str(service.data)).returncode == 0
+    assert (
+        run_keystead_command(
+            "principal", "put", principal, "--policy", str(policy), "--data", str(service.data)
+        ).returncode
+        == 0
+    )
 
 
 def test_a_key_is_created_and_disabled_by_keyboard_alone(page, kms):
@@ -164,19 +169,19 @@ def test_keys_are_searched_page_by_page(page, kms):
     assert find_accessibility_violations(page) == []
 
 
-def test_descriptions_are_searched_and_suspended_keys_have_their_own_state(page, company):
+def test_descriptions_are_searched_and_suspended_keys_have_their_own_state(page, company_keys):
     page.get_by_label("Search").fill("SALARY finance")
     expect(page.locator("tbody a")).to_have_text(["payroll"])
     page.get_by_label("Search").fill("team=legal")
     expect(page.locator("tbody .badge")).to_have_text(["Suspended"])
     page.get_by_label("State").select_option("Disabled")
     expect(page.get_by_text("No matching keys.")).to_be_visible()
-    go(page, "#/keys?state=Suspended")
+    open_view(page, "#/keys?state=Suspended")
     expect(page.locator("tbody a")).to_have_text(["legal-archive"])
 
 
-def test_loaded_rows_are_sorted_by_a_column(page, company):
-    go(page, "#/keys?text=env=production")
+def test_loaded_rows_are_sorted_by_a_column(page, company_keys):
+    open_view(page, "#/keys?text=env=production")
     names = ["backups", "customer-documents", "payments/cards", "payroll"]
     header = page.get_by_role("button", name="Key", exact=True)
     header.click()
@@ -188,8 +193,8 @@ def test_loaded_rows_are_sorted_by_a_column(page, company):
     expect(page.locator("tbody a")).to_have_text(["backups", "payroll", "customer-documents", "payments/cards"])
 
 
-def test_a_public_key_is_downloaded(page, kms, company):
-    go(page, f"#/keys/{company['releases'].rpartition('/')[2]}")
+def test_a_public_key_is_downloaded(page, kms, company_keys):
+    open_view(page, f"#/keys/{company_keys['releases'].rpartition('/')[2]}")
     with page.expect_download() as downloading:
         page.get_by_role("button", name="Download public key").click()
     public = serialization.load_der_public_key(kms.get_public_key(KeyId="alias/releases")["PublicKey"])
@@ -199,7 +204,7 @@ def test_a_public_key_is_downloaded(page, kms, company):
 
 def test_no_repeated_keystroke_or_click_confirms_a_destructive_change(page, kms):
     key = kms.create_key(Tags=[{"TagKey": "team", "TagValue": "red"}])["KeyMetadata"]["KeyId"]
-    go(page, f"#/keys/{key}")
+    open_view(page, f"#/keys/{key}")
     dialog = page.get_by_role("dialog")
     for label in ("Schedule deletion", "Shred", "Suspend", "Remove tag team"):
         page.get_by_role("button", name=label).press("Enter")
@@ -214,12 +219,12 @@ def test_no_repeated_keystroke_or_click_confirms_a_destructive_change(page, kms)
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
 
 
-def test_a_link_in_a_new_tab_shares_the_session(page, tabs, served, company):
+def test_a_link_in_a_new_tab_shares_the_session(page, tabs, console_server, company_keys):
     """So does an address that the user pastes, even if another tab offers a token that is no longer valid."""
-    stale = tabs(f"{served.origin}/")
+    stale = tabs(f"{console_server.origin}/")
     wait_until_idle(stale)
     stale.evaluate("sessionStorage.token = 'ended'")
-    go(page, "#/keys?text=payroll")
+    open_view(page, "#/keys?text=payroll")
     with page.context.expect_page() as opened:
         page.get_by_role("link", name="payroll").click(modifiers=["Control"])
     expect(opened.value.get_by_role("heading", name="payroll")).to_be_visible()
@@ -229,7 +234,7 @@ def test_a_link_in_a_new_tab_shares_the_session(page, tabs, served, company):
     assert (pasted.context.cookies(), pasted.evaluate("localStorage.length")) == ([], 0)
 
 
-FIND_LAYOUT_FAULTS = """() => {
+FIND_LAYOUT_FAULTS_SCRIPT = """() => {
   const select = (selector, test) => [...document.querySelectorAll(selector)].filter(test);
   const overflows = (element) => element.scrollWidth > element.clientWidth + 1;
   const wraps = (element) => element.offsetHeight > 2 * parseFloat(getComputedStyle(element).fontSize);
@@ -240,26 +245,26 @@ FIND_LAYOUT_FAULTS = """() => {
 }"""
 
 
-def test_nothing_is_squeezed_or_cut_off_on_any_screen(page, company, tmp_path):
+def test_nothing_is_squeezed_or_cut_off_on_any_screen(page, company_keys, tmp_path):
     """The screenshots are in the test's temporary directory."""
     views = {
         "keys": "#/keys?text=team=",
-        "key": f"#/keys/{company['payroll'].rpartition('/')[2]}",
+        "key": f"#/keys/{company_keys['payroll'].rpartition('/')[2]}",
         "events": "#/events?key=alias/payments/cards",
     }
     faults = {}
     for name, view in views.items():
-        go(page, view)
+        open_view(page, view)
         for width in (1440, 1024, 768, 375):
             page.set_viewport_size({"width": width, "height": 900})
             page.screenshot(path=tmp_path / f"{name}-{width}.png", full_page=True)
-            faults[name, width] = page.evaluate(FIND_LAYOUT_FAULTS)
+            faults[name, width] = page.evaluate(FIND_LAYOUT_FAULTS_SCRIPT)
     assert {screen: found for screen, found in faults.items() if found} == {}
-    go(page, "#/keys?text=env=production")
+    open_view(page, "#/keys?text=env=production")
     assert find_accessibility_violations(page) == []
 
 
-def test_the_life_of_a_key(page, service, kms):
+def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     page.get_by_role("button", name="Create key").click()
     page.get_by_label("Alias").fill("aws/reserved")
     page.get_by_label("also shred").check()
@@ -273,18 +278,18 @@ def test_the_life_of_a_key(page, service, kms):
     assert kms.describe_key(KeyId="alias/whole")["KeyMetadata"]["KeyId"] == key
 
     kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
-    change(page, "Rotate now", "The key is rotated.")
-    change(page, "Rotate automatically", "The key rotates automatically.", Period="90")
-    change(page, "Add tag", "The tag is added.", Name="team", Value="red")
+    confirm_change(page, "Rotate now", "The key is rotated.")
+    confirm_change(page, "Rotate automatically", "The key rotates automatically.", Period="90")
+    confirm_change(page, "Add tag", "The tag is added.", Name="team", Value="red")
     expect(page.get_by_role("row").filter(has_text="Decrypt only")).to_have_count(1)
     assert kms.get_key_rotation_status(KeyId=key)["RotationPeriodInDays"] == 90
     assert find_accessibility_violations(page) == []
-    change(page, "Revoke grant for root", "The grant is revoked.")
-    change(page, "Remove tag team", "The tag is removed.")
+    confirm_change(page, "Revoke grant for root", "The grant is revoked.")
+    confirm_change(page, "Remove tag team", "The tag is removed.")
     assert (kms.list_grants(KeyId=key)["Grants"], kms.list_resource_tags(KeyId=key)["Tags"]) == ([], [])
-    change(page, "Schedule deletion", "The deletion is scheduled.", Waiting="7")
+    confirm_change(page, "Schedule deletion", "The deletion is scheduled.", Waiting="7")
     expect(page.get_by_text("in 7 days")).to_be_visible()
-    change(page, "Cancel deletion", "The deletion is cancelled.")
+    confirm_change(page, "Cancel deletion", "The deletion is cancelled.")
 
     suspend(page, service, key)
 
@@ -292,7 +297,7 @@ def test_the_life_of_a_key(page, service, kms):
     page.get_by_label("To confirm").fill("yes")
     assert not page.evaluate("document.querySelector('dialog form').checkValidity()")
     page.keyboard.press("Escape")
-    change(page, "Shred", "The key is shredded.", confirm=key[-6:])
+    confirm_change(page, "Shred", "The key is shredded.", confirm=key[-6:])
     expect(page.get_by_text("shredding is not complete")).to_be_visible()
     assert find_accessibility_violations(page) == []
     with pytest.raises(kms.exceptions.NotFoundException):
@@ -321,19 +326,21 @@ def suspend(page, service, key):
     )
 
 
-def test_a_user_has_the_power_of_her_profile_and_the_page_never_sees_it(tabs, service, kms, tmp_path):
+def test_a_user_has_the_permissions_of_the_profile_and_the_page_never_sees_its_credentials(
+    tabs, service, kms, tmp_path
+):
     key = kms.create_key()["KeyMetadata"]["KeyId"]
-    put(service, "user/ada", "kms:DescribeKey")
-    session = keystead("principal", "session", "user/ada", "--json", "--data", str(service.data)).stdout
+    put_principal(service, "user/ada", "kms:DescribeKey")
+    session = run_keystead_command("principal", "session", "user/ada", "--json", "--data", str(service.data)).stdout
     (tmp_path / "session.json").write_text(session)
     profile = f"region = us-east-1\nendpoint_url = {service.endpoint}\ncredential_process = cat {tmp_path}/session.json"
     (tmp_path / "config").write_text(f"[profile ada]\n{profile}\n")
     with run_console({"AWS_CONFIG_FILE": str(tmp_path / "config")}, tmp_path, "--profile", "ada") as served:
         page, responses = tabs("about:blank"), []
         page.on("response", lambda response: responses.append(response))  # noqa: PLW0108 - Playwright marks its handlers
-        page.goto(served.next_link())
+        page.goto(served.get_sign_in_link())
         expect(page.get_by_text("no identity-based policy allows the keystead:SearchKeys action")).to_be_visible()
-        go(page, f"#/keys/{key}")
+        open_view(page, f"#/keys/{key}")
         expect(
             page.get_by_text("Not allowed. No identity-based policy allows the kms:DisableKey action.")
         ).to_be_visible()
@@ -351,18 +358,18 @@ def test_a_user_has_the_power_of_her_profile_and_the_page_never_sees_it(tabs, se
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
 
 
-def test_what_users_wrote_stays_text(page, kms):
+def test_user_input_is_escaped(page, kms):
     """In the list, on the key's page, in events and in errors. Marks that turn text around are spelled out."""
     statement = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "kms:*", "Resource": "*"}
-    policy = json.dumps({"Id": SCRIPT, "Statement": [statement]})
+    policy = json.dumps({"Id": XSS_PAYLOAD, "Statement": [statement]})
     key = kms.create_key(
-        Description=f"{SCRIPT}{FORMULA}\u202e", Policy=policy, Tags=[{"TagKey": TAG, "TagValue": "javascript:x"}]
+        Description=f"{XSS_PAYLOAD}{FORMULA}\u202e", Policy=policy, Tags=[{"TagKey": TAG, "TagValue": "javascript:x"}]
     )["KeyMetadata"]["KeyId"]
-    constraints = {"EncryptionContextEquals": {FORMULA: SCRIPT}}
+    constraints = {"EncryptionContextEquals": {FORMULA: XSS_PAYLOAD}}
     kms.create_grant(
         KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"], Constraints=constraints
     )
-    kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={FORMULA: SCRIPT})
+    kms.encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={FORMULA: XSS_PAYLOAD})
 
     def shows(*texts):
         for text in texts:
@@ -370,25 +377,25 @@ def test_what_users_wrote_stays_text(page, kms):
         assert page.evaluate("[window.ran, document.querySelectorAll('img, script').length]") == [None, 2]
 
     for view in (f"#/keys?text={key}", f"#/keys/{key}"):
-        go(page, view)
-        shows(f"{SCRIPT}{FORMULA}\\u{{202e}}", f"{TAG}=javascript:x")
-    shows(f'"Id": {json.dumps(SCRIPT)}', f'"{FORMULA}":{json.dumps(SCRIPT)}')
-    go(page, f"#/events?key={key}")
+        open_view(page, view)
+        shows(f"{XSS_PAYLOAD}{FORMULA}\\u{{202e}}", f"{TAG}=javascript:x")
+    shows(f'"Id": {json.dumps(XSS_PAYLOAD)}', f'"{FORMULA}":{json.dumps(XSS_PAYLOAD)}')
+    open_view(page, f"#/events?key={key}")
     page.get_by_role("button", name="Details of Encrypt").click()
-    shows(f'"{FORMULA}": {json.dumps(SCRIPT)}')
-    go(page, "#/keys/%3Cimg%20src=x%3E")
+    shows(f'"{FORMULA}": {json.dumps(XSS_PAYLOAD)}')
+    open_view(page, "#/keys/%3Cimg%20src=x%3E")
     shows("<img src=x>")
     assert "TrustedHTML" in page.evaluate(
         "() => { try { document.body.innerHTML = '<b>' } catch (error) { return error.message } }"
     )
 
 
-def test_an_answer_about_another_key_offers_no_change(page, kms):
+def test_a_response_about_another_key_is_shown_as_an_error(page, kms):
     """A captured front end could have the wrong key shredded otherwise."""
     shown, other = (kms.create_key()["KeyMetadata"] for _ in range(2))
     for answer in ({"KeyId": shown["KeyId"], "Arn": other["Arn"]}, {"KeyId": other["KeyId"], "Arn": other["Arn"]}):
         page.route("**/DescribeKey", lambda route, _, answer=answer: route.fulfill(json={"KeyMetadata": answer}))
-        go(page, f"#/keys/{shown['KeyId']}?{answer['KeyId']}")
+        open_view(page, f"#/keys/{shown['KeyId']}?{answer['KeyId']}")
         expect(page.get_by_role("alert")).to_contain_text("returned a different key")
 
 
@@ -399,7 +406,7 @@ def test_events_by_key_and_caller(page, kms):
         kms.encrypt(KeyId=key, Plaintext=b"x")
     with pytest.raises(kms.exceptions.InvalidKeyUsageException):
         kms.sign(KeyId=key, Message=b"x", SigningAlgorithm="ECDSA_SHA_256")
-    go(page, "#/events?key=alias/busy")
+    open_view(page, "#/events?key=alias/busy")
     expect(page.get_by_role("status").filter(has_text="events")).to_have_text(
         ["58 events, 1 failed", "The newest 25 events"]
     )
@@ -417,16 +424,16 @@ def test_events_by_key_and_caller(page, kms):
     expect(page.get_by_role("group", name="Events", exact=True).locator("tbody tr")).to_contain_text(["Sign"])
     page.get_by_text("As a table").click()
     assert find_accessibility_violations(page) == []
-    go(page, f"#/events?key={key}&caller=nobody")
+    open_view(page, f"#/events?key={key}&caller=nobody")
     expect(page.get_by_text("No matching events.")).to_be_visible()
 
 
-def test_the_chart_counts_a_whole_day_and_leads_to_its_events(page, company):
-    go(page, "#/events?key=alias/payments/cards&caller=root&kind=changes")
+def test_the_chart_counts_a_whole_day_and_leads_to_its_events(page, company_keys):
+    open_view(page, "#/events?key=alias/payments/cards&caller=root&kind=changes")
     expect(page.locator(".chart ~ .card-foot")).to_contain_text("2 events, 0 failed")
-    go(page, "#/events?key=alias/payments/cards")
+    open_view(page, "#/events?key=alias/payments/cards")
     total = page.locator(".chart ~ .card-foot [role=status]")
-    expect(total).to_contain_text(f"{DAY_OF_EVENTS + 3:,} events")
+    expect(total).to_contain_text(f"{EVENTS_PER_DAY + 3:,} events")
     assert page.locator(".bars > div:has(.succeeded)").count() >= 22
     rows = page.get_by_role("group", name="Events", exact=True).locator("tbody tr")
     bar = page.locator(".bars > div").nth(5)
@@ -439,23 +446,23 @@ def test_the_chart_counts_a_whole_day_and_leads_to_its_events(page, company):
     expect(rows).to_contain_text(["Access denied"] * min(failed, 25))
 
 
-def test_events_are_listed_while_an_upgrade_prevents_counting(page, company):
+def test_events_are_listed_while_an_upgrade_prevents_counting(page, company_keys):
     error = {"__type": "UnsupportedOperationException", "message": "Finish the upgrade"}
     page.route("**/*.CountEvents", lambda route: route.fulfill(status=400, json=error))
-    go(page, "#/events?key=alias/backups")
+    open_view(page, "#/events?key=alias/backups")
     expect(page.get_by_role("alert")).to_contain_text("Finish the upgrade")
     expect(page.get_by_role("button", name="Details of Encrypt")).to_be_visible()
 
 
 def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
-    go(page, "#/domain")
+    open_view(page, "#/domain")
     expect(page.get_by_role("heading", name="Operators decide who sees the domain")).to_be_visible()
     assert find_accessibility_violations(page) == []
-    put(service, "root", "*", "keystead:DescribeDomain")
+    put_principal(service, "root", "*", "keystead:DescribeDomain")
     retry_until_success(lambda: call_extension_operation(service.endpoint, service.environment, "DescribeDomain", {}))
     for command in (("begin",), ("status", "--follow")):
-        assert keystead("rotation", *command, "--data", str(service.data)).returncode == 0
-    module = service.role("module-2")
+        assert run_keystead_command("rotation", *command, "--data", str(service.data)).returncode == 0
+    module = service.put_role("module-2")
     module.send_signal(signal.SIGSTOP)
     try:
         page.reload()
@@ -468,13 +475,13 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     assert find_accessibility_violations(page) == []
 
 
-def test_hours_say_whether_their_events_are_complete(page):
+def test_the_chart_marks_hours_with_incomplete_events(page):
     """The service's answer is replaced, because no test can wait for hours."""
     periods = [{"StartTime": 3600 * hour, "Succeeded": hour // 2, "Failed": 0} for hour in range(6)]
     answer = {"Periods": periods, "CompleteSince": 12_600, "ModulesAway": [{"ModuleId": "abc"}]}
     answer |= {"Callers": [{"Name": "account:111122223333", "Count": 6}], "Keys": [], "Operations": []}
     page.route("**/*.CountEvents", lambda route: route.fulfill(json=answer))
-    go(page, "#/events?hours=6")
+    open_view(page, "#/events?hours=6")
     titles = page.locator(".bars > div").evaluate_all("(bars) => bars.map((bar) => bar.title.split(/: |,/)[1])")
     assert titles == [*["at least 0 events"] * 2, *["at least 1 event"] * 2, "2 events", "2 events"]
     expect(page.locator(".notice")).to_contain_text(["Module abc does not respond", "Older events may be missing"])
@@ -501,7 +508,7 @@ def other_site():
         server.shutdown()
 
 
-ATTEMPTS = """async ({ origin, token, body }) => {
+CROSS_SITE_REQUESTS_SCRIPT = """async ({ origin, token, body }) => {
   const outcome = (promise) => promise.then((response) => response.type, () => "blocked");
   const headers = { Authorization: `Bearer ${token}` };
   const request = { method: "POST", headers, body, credentials: "include" };
@@ -513,18 +520,21 @@ ATTEMPTS = """async ({ origin, token, body }) => {
 }"""
 
 
-def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, served, kms, other_site):
+def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, console_server, kms, other_site):
     """Not even if it knew the session's token."""
     key = kms.create_key()["KeyMetadata"]["KeyId"]
     token, other = page.evaluate("sessionStorage.token"), tabs(other_site)
     assert (
-        other.evaluate(ATTEMPTS, {"origin": served.origin, "token": token, "body": json.dumps({"KeyId": key})})
+        other.evaluate(
+            CROSS_SITE_REQUESTS_SCRIPT,
+            {"origin": console_server.origin, "token": token, "body": json.dumps({"KeyId": key})},
+        )
         == ["blocked"] * 4
     )
-    assert not other.frames[1].url.startswith(served.origin)
+    assert not other.frames[1].url.startswith(console_server.origin)
 
     with other.expect_popup() as opened:
-        other.evaluate("(address) => { window.opened = open(address) }", f"{served.origin}/#/keys/{key}")
+        other.evaluate("(address) => { window.opened = open(address) }", f"{console_server.origin}/#/keys/{key}")
     expect(opened.value.get_by_role("heading", name="Open the link in your terminal")).to_be_visible()
     other.wait_for_function("() => opened.closed")  # all that is left of its handle
     assert find_accessibility_violations(opened.value) == []
@@ -533,6 +543,6 @@ def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, served, kms
         "light: button-name: <button></button>"
     ]  # so the judge does judge
 
-    assert other.goto(served.origin.replace("127.0.0.1", FOREIGN_HOSTNAME)).status == 403
+    assert other.goto(console_server.origin.replace("127.0.0.1", FOREIGN_HOSTNAME)).status == 403
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
     assert (page.context.cookies(), "link" in page.url) == ([], False)

@@ -16,16 +16,16 @@ from keystead.host import service_names
 from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
-from tests.acceptance.service import Service, keystead, read_status_json, running_keystead
-from tests.acceptance.test_chaos import family_of
-from tests.acceptance.test_documents import follow, start_as_declared, steps
+from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
+from tests.acceptance.test_chaos import list_process_tree
+from tests.acceptance.test_documents import read_transcript_steps, run_transcript, start_as_declared
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 PAGE = "continuous-backup.md"
 
 
 def run(*arguments: object) -> str:
-    result = keystead(*map(str, arguments))
+    result = run_keystead_command(*map(str, arguments))
     assert result.returncode == 0, result.stderr
     return result.stdout
 
@@ -63,7 +63,7 @@ def wait_until_shipped(data: Path) -> None:
 
 def destroy(service: Service) -> None:
     """Kill every process at once, and delete the data directory."""
-    for process in (family := family_of(service)):
+    for process in (family := list_process_tree(service)):
         with suppress(psutil.NoSuchProcess):
             process.kill()
     psutil.wait_procs(family[1:], timeout=10)
@@ -76,7 +76,7 @@ def create_access_key(data: Path, user: str) -> dict[str, str]:
     return dict(word.split("=", 1) for word in shlex.split(exported) if "=" in word)
 
 
-def is_known(service: Service, access_key: dict[str, str]) -> bool:
+def is_access_key_known(service: Service, access_key: dict[str, str]) -> bool:
     client = boto3.client(
         "kms",
         endpoint_url=service.endpoint,
@@ -89,15 +89,15 @@ def is_known(service: Service, access_key: dict[str, str]) -> bool:
 
 
 def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path: Path) -> None:
-    data, transcript = tmp_path / "keystead-data", steps(f"docs/how-to/{PAGE}")
+    data, transcript = tmp_path / "keystead-data", read_transcript_steps(f"docs/how-to/{PAGE}")
     first_restore = next(index for index, (command, _) in enumerate(transcript) if "restore" in command)
     with start_as_declared(f"docs/how-to/{PAGE}", tmp_path) as service:
-        follow(transcript[:first_restore], tmp_path)
+        run_transcript(transcript[:first_restore], tmp_path)
         ciphertext, alice = create_ciphertext(service), create_access_key(data, "alice")
         wait_until_shipped(data)
         assert read_status_json(data)["problems"] == []
         destroy(service)
-    printed = follow(transcript[first_restore:], tmp_path)
+    printed = run_transcript(transcript[first_restore:], tmp_path)
     assert [line.partition(" 20")[0] for line in printed[1]] == [
         "backup of",
         "keys up to",
@@ -105,4 +105,4 @@ def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path:
     ]
     with running_keystead(tmp_path / "restored") as service:
         require_decrypted(service, [ciphertext])
-        assert is_known(service, alice)
+        assert is_access_key_known(service, alice)

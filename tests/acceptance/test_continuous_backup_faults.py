@@ -15,9 +15,9 @@ from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_un
 from tests.acceptance.service import (
     Service,
     get_postgresql_server,
-    keystead,
     only_sqlite,
     read_status_json,
+    run_keystead_command,
     running_keystead,
 )
 from tests.acceptance.test_continuous_backup import (
@@ -25,12 +25,12 @@ from tests.acceptance.test_continuous_backup import (
     create_access_key,
     create_ciphertext,
     destroy,
-    is_known,
+    is_access_key_known,
     require_decrypted,
     run,
     wait_until_shipped,
 )
-from tests.acceptance.test_documents import typed
+from tests.acceptance.test_documents import run_in_one_shell
 from tests.hosts import pages
 from tests.integration.test_object_store import OBJECT_STORE_KEY_FILE, ObjectStore
 
@@ -67,7 +67,7 @@ def bucket(tmp_path: Path):
 
 def rotate_domain_key(data: Path) -> None:
     run("rotation", "begin", "--data", data)
-    wait_until(lambda: '"resealed"' in keystead("rotation", "status", "--json", "--data", str(data)).stdout)
+    wait_until(lambda: '"resealed"' in run_keystead_command("rotation", "status", "--json", "--data", str(data)).stdout)
 
 
 @contextmanager
@@ -104,7 +104,7 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
 ) -> None:
     data, backup, folder = tmp_path / "keystead-data", tmp_path / "base.backup", tmp_path / "changes"
     environment = {
-        "KEYSTEAD_DATABASE": get_postgresql_server().url(get_postgresql_server().new_database())
+        "KEYSTEAD_DATABASE": get_postgresql_server().format_url(get_postgresql_server().create_database())
         if engine == "postgresql"
         else ""
     }
@@ -119,10 +119,10 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
             if store is None:
                 run("backup", "continuous", "--data", data, "--to", *target)
             else:
-                typed(pages.read_commands(PAGE, "To an S3 bucket"), tmp_path)
+                run_in_one_shell(pages.read_commands(PAGE, "To an S3 bucket"), tmp_path)
             wait_for_report(data, needs_full_backup=True)
             run("backup", "--data", data, "--to", backup, "--with-root-slots")
-            service.role("coordinator").kill()
+            service.find_process("coordinator").kill()
 
             with interrupt_target(folder, store):
                 report = wait_for_report(data, failing=True, needs_full_backup=False)
@@ -133,7 +133,7 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
                 run("principal", "revoke", revoked["AWS_ACCESS_KEY_ID"], "--data", data)
 
             rotate_domain_key(data)
-            service.role("coordinator").kill()
+            service.find_process("coordinator").kill()
             rotated_at = time.time() * 1000
             wait_until_shipped(data)
             lost_at = time.time() * 1000
@@ -149,7 +149,7 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
     assert changes["keys_until"] > rotated_at
     with running_keystead(data) as service:
         require_decrypted(service, [blob for at, blob in writer.acknowledged if at <= changes["keys_until"]])
-        assert (is_known(service, alice), is_known(service, revoked)) == (True, False)
+        assert (is_access_key_known(service, alice), is_access_key_known(service, revoked)) == (True, False)
         require_decrypted(service, [create_ciphertext(service)])
         assert read_status_json(data)["problems"] == []
         rotate_domain_key(data)
@@ -187,7 +187,7 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
         assert get_outcome(service.create_client().decrypt, CiphertextBlob=second) != "served"
 
     bucket.kill()
-    assert keystead(*map(str, [*restoring, tmp_path / "unreachable"])).returncode == 4
+    assert run_keystead_command(*map(str, [*restoring, tmp_path / "unreachable"])).returncode == 4
     assert not (tmp_path / "unreachable").exists()
 
 
@@ -229,17 +229,19 @@ def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being
 
     def add_module(name: str) -> None:
         fingerprint = f"$(grep -om1 'SHA256:[A-Za-z0-9+/]*' keystead-data/logs/{name}.log)"
-        typed(["keystead module add || true", f'keystead module add {signing} --fingerprint "{fingerprint}"'], tmp_path)
+        run_in_one_shell(
+            ["keystead module add || true", f'keystead module add {signing} --fingerprint "{fingerprint}"'], tmp_path
+        )
 
     with running_keystead(data) as service:
         run("backup", "continuous", "--data", data, "--to", target)
         run("backup", "--data", data, "--to", backup, "--with-root-slots")
         add_module("module-3")
         add_module("module-4")
-        typed([f"keystead domain request {signing} add-domain-key"], tmp_path)
+        run_in_one_shell([f"keystead domain request {signing} add-domain-key"], tmp_path)
         ciphertext = create_ciphertext(service)
         wait_until_shipped(data)
-        typed([f"keystead module remove {name} {signing}" for name in ("module-1", "module-2")], tmp_path)
+        run_in_one_shell([f"keystead module remove {name} {signing}" for name in ("module-1", "module-2")], tmp_path)
         wait_until_shipped(data)
         wait_for_report(data, needs_full_backup=True)
         destroy(service)

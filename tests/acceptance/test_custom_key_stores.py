@@ -14,7 +14,13 @@ from botocore.exceptions import ClientError
 from pkcs11 import Attribute, ObjectClass
 from pkcs11.exceptions import ObjectHandleInvalid
 
-from tests.acceptance.service import SHREDDABLE_POLICY, Service, call_extension_operation, keystead, running_keystead
+from tests.acceptance.service import (
+    SHREDDABLE_POLICY,
+    Service,
+    call_extension_operation,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.simulators.soft_hsm import LIBRARY, PASSWORD, make_tokens
 from tests.simulators.xks_proxy import ACCESS_KEY, PATH, SECRET, Proxy, running_proxy
 
@@ -22,7 +28,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("custom key stores")]
 
 MESSAGE = b"pay 100 to Alice"
 ANCHOR = "-----BEGIN CERTIFICATE-----\nanchor\n-----END CERTIFICATE-----\n"
-BACKING = """
+BACKING_CONFIGURATION = """
 proxy_authorities = "certificate.pem"
 proxy_timeout = 5.0
 
@@ -73,17 +79,17 @@ class KeyStores:
     made: dict[str, str] = field(default_factory=dict)
     """Key stores by their names."""
 
-    def store(self, name: str) -> str:
+    def get_connected_store(self, name: str) -> str:
         """Return a connected key store of a type."""
         if name not in self.made:
             self.made[name] = self.kms.create_custom_key_store(CustomKeyStoreName=name, **STORES[name])[
                 "CustomKeyStoreId"
             ]
-        if self.description(self.made[name])["ConnectionState"] != "CONNECTED":
+        if self.describe(self.made[name])["ConnectionState"] != "CONNECTED":
             assert self.connect(self.made[name])["ConnectionState"] == "CONNECTED"
         return self.made[name]
 
-    def copy(self, number: int) -> str:
+    def get_unconnected_external_store(self, number: int) -> str:
         """Return another external key store that was never connected."""
         name = f"copy {number}"
         if name not in self.made:
@@ -91,7 +97,7 @@ class KeyStores:
             self.made[name] = self.kms.create_custom_key_store(CustomKeyStoreName=name, **members)["CustomKeyStoreId"]
         return self.made[name]
 
-    def description(self, store: str) -> dict[str, Any]:
+    def describe(self, store: str) -> dict[str, Any]:
         """Return the description of a key store."""
         (entry,) = self.kms.describe_custom_key_stores(CustomKeyStoreId=store)["CustomKeyStores"]
         assert isinstance(entry, dict)
@@ -100,13 +106,16 @@ class KeyStores:
     def connect(self, store: str) -> dict[str, Any]:
         """Connect a key store, and return its description afterwards."""
         self.kms.connect_custom_key_store(CustomKeyStoreId=store)
-        while (entry := self.description(store))["ConnectionState"] == "CONNECTING":
+        while (entry := self.describe(store))["ConnectionState"] == "CONNECTING":
             time.sleep(0.02)
         return entry
 
-    def key(self, name: str) -> dict[str, Any]:
+    def create_key(self, name: str) -> dict[str, Any]:
         """Return the metadata of a new key in a key store of a type."""
-        members: dict[str, Any] = {"CustomKeyStoreId": self.store(name), "Origin": STORES[name]["CustomKeyStoreType"]}
+        members: dict[str, Any] = {
+            "CustomKeyStoreId": self.get_connected_store(name),
+            "Origin": STORES[name]["CustomKeyStoreType"],
+        }
         if name == "external keys":
             members["XksKeyId"] = self.proxy.add(f"key-{len(self.proxy.keys)}")
         metadata: dict[str, Any] = self.kms.create_key(**members)["KeyMetadata"]
@@ -114,20 +123,20 @@ class KeyStores:
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeyStores]:
+def key_stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeyStores]:
     """A service with both types of key stores."""
     folder = tmp_path_factory.mktemp("key-stores")
     environment = make_tokens(folder, "payments", "copy")
     (folder / "anchor.pem").write_text(ANCHOR)
     (folder / "other.pem").write_text("another")
     with running_proxy(folder) as proxy:
-        (folder / "backing.toml").write_text(BACKING.format(port=proxy.port, library=LIBRARY))
+        (folder / "backing.toml").write_text(BACKING_CONFIGURATION.format(port=proxy.port, library=LIBRARY))
         options = ("--key-stores", str(folder / "backing.toml"))
         with running_keystead(folder / "data", *options, environment=environment) as service:
             yield KeyStores(service, proxy, service.create_client(retries={"total_max_attempts": 1}))
 
 
-def refusal(ask: Any, **members: Any) -> str:
+def get_error_code(ask: Any, **members: Any) -> str:
     """Return the name of a request's error."""
     with pytest.raises(ClientError) as caught:
         ask(**members)
@@ -135,9 +144,9 @@ def refusal(ask: Any, **members: Any) -> str:
 
 
 @pytest.mark.parametrize("name", STORES)
-def test_a_key_works_only_while_its_key_store_is_connected(world: KeyStores, name: str) -> None:
+def test_a_key_works_only_while_its_key_store_is_connected(key_stores: KeyStores, name: str) -> None:
     """With every operation."""
-    kms, key = world.kms, world.key(name)
+    kms, key = key_stores.kms, key_stores.create_key(name)
     store = key["CustomKeyStoreId"]
     assert kms.describe_key(KeyId=key["KeyId"])["KeyMetadata"] == key
     blob = kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE, EncryptionContext={"a": "b"})["CiphertextBlob"]
@@ -148,26 +157,30 @@ def test_a_key_works_only_while_its_key_store_is_connected(world: KeyStores, nam
     wrapped = kms.generate_data_key_without_plaintext(KeyId=key["KeyId"], NumberOfBytes=1024)["CiphertextBlob"]
     assert len(kms.decrypt(CiphertextBlob=wrapped)["Plaintext"]) == 1024
     longest = kms.encrypt(KeyId=key["KeyId"], Plaintext=bytes(4096))["CiphertextBlob"]
-    moved = kms.re_encrypt(CiphertextBlob=longest, DestinationKeyId=world.key(name)["KeyId"])["CiphertextBlob"]
+    moved = kms.re_encrypt(CiphertextBlob=longest, DestinationKeyId=key_stores.create_key(name)["KeyId"])[
+        "CiphertextBlob"
+    ]
     assert kms.decrypt(CiphertextBlob=moved)["Plaintext"] == bytes(4096)
 
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     assert kms.describe_key(KeyId=key["KeyId"])["KeyMetadata"]["KeyState"] == "Unavailable"
-    assert refusal(kms.decrypt, **opened) == "KMSInvalidStateException"
-    assert refusal(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
-    assert refusal(kms.delete_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreHasCMKsException"
-    assert refusal(kms.disconnect_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreInvalidStateException"
-    assert refusal(kms.create_key, CustomKeyStoreId=store, Origin=key["Origin"], **_external(key)) == (
-        "CustomKeyStoreInvalidStateException"
+    assert get_error_code(kms.decrypt, **opened) == "KMSInvalidStateException"
+    assert get_error_code(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
+    assert get_error_code(kms.delete_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreHasCMKsException"
+    assert (
+        get_error_code(kms.disconnect_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreInvalidStateException"
     )
-    world.connect(store)
+    assert get_error_code(
+        kms.create_key, CustomKeyStoreId=store, Origin=key["Origin"], **_make_external_key_members(key)
+    ) == ("CustomKeyStoreInvalidStateException")
+    key_stores.connect(store)
     assert kms.decrypt(**opened)["Plaintext"] == MESSAGE
 
 
-def test_the_proxy_gets_the_caller_operation_and_request_id(world: KeyStores) -> None:
-    key = world.key("external keys")
-    answer = world.kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)
-    *_, asked = (asked for path, asked in world.proxy.asked if path.endswith("/encrypt"))
+def test_the_proxy_gets_the_caller_operation_and_request_id(key_stores: KeyStores) -> None:
+    key = key_stores.create_key("external keys")
+    answer = key_stores.kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)
+    *_, asked = (asked for path, asked in key_stores.proxy.asked if path.endswith("/encrypt"))
     assert asked["requestMetadata"] == {
         "awsPrincipalArn": f"arn:aws:iam::{key['AWSAccountId']}:root",
         "kmsKeyArn": key["Arn"],
@@ -176,24 +189,24 @@ def test_the_proxy_gets_the_caller_operation_and_request_id(world: KeyStores) ->
     }
 
 
-def _external(key: dict[str, Any]) -> dict[str, str]:
+def _make_external_key_members(key: dict[str, Any]) -> dict[str, str]:
     return {"XksKeyId": "new"} if "XksKeyConfiguration" in key else {}
 
 
 @pytest.mark.parametrize("name", STORES)
-def test_keys_work_after_the_key_store_process_was_killed(world: KeyStores, name: str) -> None:
-    kms, key = world.kms, world.key(name)
+def test_keys_work_after_the_key_store_process_was_killed(key_stores: KeyStores, name: str) -> None:
+    kms, key = key_stores.kms, key_stores.create_key(name)
     blob = kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
-    world.service.role("keystores").kill()
-    patient = world.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
+    key_stores.service.find_process("keystores").kill()
+    patient = key_stores.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
     assert patient.decrypt(CiphertextBlob=blob)["Plaintext"] == MESSAGE
 
 
-def test_a_ciphertext_needs_the_key_in_the_hsm(world: KeyStores) -> None:
+def test_a_ciphertext_needs_the_key_in_the_hsm(key_stores: KeyStores) -> None:
     """The key was generated in the token, cannot be extracted, and cannot extract others."""
-    kms, key = world.kms, world.key("HSMs")
+    kms, key = key_stores.kms, key_stores.create_key("HSMs")
     blob = kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
-    with in_the_token(world) as session:
+    with open_token_session(key_stores) as session:
         secret = session.get_key(object_class=ObjectClass.SECRET_KEY, label=key["KeyId"])
         assert (secret[Attribute.EXTRACTABLE], secret[Attribute.SENSITIVE], secret[Attribute.WRAP]) == (
             False,
@@ -201,51 +214,53 @@ def test_a_ciphertext_needs_the_key_in_the_hsm(world: KeyStores) -> None:
             False,
         )
         secret.destroy()
-    assert refusal(kms.decrypt, CiphertextBlob=blob) == "KMSInvalidStateException"
+    assert get_error_code(kms.decrypt, CiphertextBlob=blob) == "KMSInvalidStateException"
 
 
 @contextmanager
-def in_the_token(world: KeyStores) -> Iterator[pkcs11.Session]:
+def open_token_session(world: KeyStores) -> Iterator[pkcs11.Session]:
     """Log in to the token as another user with the password."""
     os.environ["SOFTHSM2_CONF"] = str(world.service.data.parent / "softhsm2.conf")
     with pkcs11.lib(LIBRARY).get_token(token_label="payments").open(rw=True, user_pin=PASSWORD) as session:
         yield session
 
 
-def labels(world: KeyStores) -> set[str]:
+def list_token_labels(world: KeyStores) -> set[str]:
     """Return the names of the keys in the token, of which the service may destroy one meanwhile."""
     while True:
-        with suppress(ObjectHandleInvalid), in_the_token(world) as session:
+        with suppress(ObjectHandleInvalid), open_token_session(world) as session:
             return {key[Attribute.LABEL] for key in session.get_objects({Attribute.CLASS: ObjectClass.SECRET_KEY})}
 
 
-def test_shredding_a_kms_key_destroys_its_key_in_the_hsm(world: KeyStores) -> None:
+def test_shredding_a_kms_key_destroys_its_key_in_the_hsm(key_stores: KeyStores) -> None:
     """Another key's stays, and works."""
-    ended, other = world.key("HSMs")["KeyId"], world.key("HSMs")["KeyId"]
-    assert labels(world) >= {ended, other}
-    world.kms.put_key_policy(KeyId=ended, Policy=SHREDDABLE_POLICY)
-    service = world.service
+    ended, other = key_stores.create_key("HSMs")["KeyId"], key_stores.create_key("HSMs")["KeyId"]
+    assert list_token_labels(key_stores) >= {ended, other}
+    key_stores.kms.put_key_policy(KeyId=ended, Policy=SHREDDABLE_POLICY)
+    service = key_stores.service
     call_extension_operation(service.endpoint, service.environment, "ShredKey", {"KeyId": ended})
-    while ended in labels(world):
+    while ended in list_token_labels(key_stores):
         time.sleep(0.1)
-    assert other in labels(world)
-    assert world.kms.encrypt(KeyId=other, Plaintext=MESSAGE)["CiphertextBlob"]
+    assert other in list_token_labels(key_stores)
+    assert key_stores.kms.encrypt(KeyId=other, Plaintext=MESSAGE)["CiphertextBlob"]
 
 
-def test_generate_random_uses_the_hsm(world: KeyStores) -> None:
+def test_generate_random_uses_the_hsm(key_stores: KeyStores) -> None:
     """External key stores do not support it."""
-    made = world.kms.generate_random(NumberOfBytes=32, CustomKeyStoreId=world.store("HSMs"))["Plaintext"]
+    made = key_stores.kms.generate_random(NumberOfBytes=32, CustomKeyStoreId=key_stores.get_connected_store("HSMs"))[
+        "Plaintext"
+    ]
     assert len(made) == 32
-    external = {"NumberOfBytes": 32, "CustomKeyStoreId": world.store("external keys")}
-    assert refusal(world.kms.generate_random, **external) == "UnsupportedOperationException"
+    external = {"NumberOfBytes": 32, "CustomKeyStoreId": key_stores.get_connected_store("external keys")}
+    assert get_error_code(key_stores.kms.generate_random, **external) == "UnsupportedOperationException"
     missing = {"NumberOfBytes": 32, "CustomKeyStoreId": "cks-1"}
-    assert refusal(world.kms.generate_random, **missing) == "CustomKeyStoreNotFoundException"
-    world.kms.disconnect_custom_key_store(CustomKeyStoreId=world.made["HSMs"])
-    away = {"NumberOfBytes": 32, "CustomKeyStoreId": world.made["HSMs"]}
-    assert refusal(world.kms.generate_random, **away) == "CustomKeyStoreInvalidStateException"
+    assert get_error_code(key_stores.kms.generate_random, **missing) == "CustomKeyStoreNotFoundException"
+    key_stores.kms.disconnect_custom_key_store(CustomKeyStoreId=key_stores.made["HSMs"])
+    away = {"NumberOfBytes": 32, "CustomKeyStoreId": key_stores.made["HSMs"]}
+    assert get_error_code(key_stores.kms.generate_random, **away) == "CustomKeyStoreInvalidStateException"
 
 
-NOT_CREATED: dict[str, tuple[dict[str, Any], str]] = {
+INVALID_CREATE_CASES: dict[str, tuple[dict[str, Any], str]] = {
     "the name of another": (XKS | {"CustomKeyStoreName": "HSMs"}, "CustomKeyStoreNameInUseException"),
     "the URI of another": (XKS, "XksProxyUriInUseException"),
     "a path that the proxy does not have": (
@@ -277,13 +292,13 @@ NOT_CREATED: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("members", "code"), NOT_CREATED.values(), ids=NOT_CREATED)
-def test_an_invalid_key_store_is_refused(world: KeyStores, members: dict[str, Any], code: str) -> None:
-    world.store("HSMs"), world.store("external keys")
-    assert refusal(world.kms.create_custom_key_store, **{"CustomKeyStoreName": "refused"} | members) == code
+@pytest.mark.parametrize(("members", "code"), INVALID_CREATE_CASES.values(), ids=INVALID_CREATE_CASES)
+def test_an_invalid_key_store_is_refused(key_stores: KeyStores, members: dict[str, Any], code: str) -> None:
+    key_stores.get_connected_store("HSMs"), key_stores.get_connected_store("external keys")
+    assert get_error_code(key_stores.kms.create_custom_key_store, **{"CustomKeyStoreName": "refused"} | members) == code
 
 
-NOT_UPDATED: dict[str, tuple[str, dict[str, Any], str]] = {
+INVALID_UPDATE_CASES: dict[str, tuple[str, dict[str, Any], str]] = {
     "to the name of another": ("HSMs", {"NewCustomKeyStoreName": "external keys"}, "CustomKeyStoreNameInUseException"),
     "to no cluster": ("HSMs", {"CloudHsmClusterId": "cluster-2222222222a"}, "CloudHsmClusterNotFoundException"),
     "to an unrelated cluster": (
@@ -310,78 +325,81 @@ NOT_UPDATED: dict[str, tuple[str, dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("name", "members", "code"), NOT_UPDATED.values(), ids=NOT_UPDATED)
+@pytest.mark.parametrize(("name", "members", "code"), INVALID_UPDATE_CASES.values(), ids=INVALID_UPDATE_CASES)
 def test_an_invalid_update_of_a_key_store_is_refused(
-    world: KeyStores, name: str, members: dict[str, Any], code: str
+    key_stores: KeyStores, name: str, members: dict[str, Any], code: str
 ) -> None:
-    world.copy(0)
-    world.store("HSMs"), world.store("external keys")
-    store = world.made[name]
+    key_stores.get_unconnected_external_store(0)
+    key_stores.get_connected_store("HSMs"), key_stores.get_connected_store("external keys")
+    store = key_stores.made[name]
     connected = (
         {"CloudHsmClusterId": HSM["CloudHsmClusterId"]}
         if name == "HSMs"
         else {"XksProxyUriEndpoint": "https://localhost"}
     )
-    assert refusal(world.kms.update_custom_key_store, CustomKeyStoreId=store, **connected) == (
+    assert get_error_code(key_stores.kms.update_custom_key_store, CustomKeyStoreId=store, **connected) == (
         "CustomKeyStoreInvalidStateException"
     )
-    assert refusal(world.kms.delete_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreInvalidStateException"
-    world.kms.disconnect_custom_key_store(CustomKeyStoreId=store)
-    assert refusal(world.kms.update_custom_key_store, CustomKeyStoreId=store, **members) == code
+    assert (
+        get_error_code(key_stores.kms.delete_custom_key_store, CustomKeyStoreId=store)
+        == "CustomKeyStoreInvalidStateException"
+    )
+    key_stores.kms.disconnect_custom_key_store(CustomKeyStoreId=store)
+    assert get_error_code(key_stores.kms.update_custom_key_store, CustomKeyStoreId=store, **members) == code
 
 
-def test_an_account_can_have_ten_key_stores(world: KeyStores) -> None:
+def test_an_account_can_have_ten_key_stores(key_stores: KeyStores) -> None:
     """They are listed in pages and found by name, until they are deleted."""
-    kms = world.kms
-    world.store("HSMs"), world.store("external keys")
+    kms = key_stores.kms
+    key_stores.get_connected_store("HSMs"), key_stores.get_connected_store("external keys")
     for number in range(8):
-        world.copy(number)
+        key_stores.get_unconnected_external_store(number)
     more = XKS | {"CustomKeyStoreName": "more", "XksProxyUriPath": "/copy-8/kms/xks/v1"}
-    assert refusal(kms.create_custom_key_store, **more) == "LimitExceededException"
+    assert get_error_code(kms.create_custom_key_store, **more) == "LimitExceededException"
     first = kms.describe_custom_key_stores(Limit=7)
     rest = kms.describe_custom_key_stores(Marker=first["NextMarker"])
     assert (len(first["CustomKeyStores"]), len(rest["CustomKeyStores"]), rest["Truncated"]) == (7, 3, False)
     (found,) = kms.describe_custom_key_stores(CustomKeyStoreName="copy 7")["CustomKeyStores"]
     assert found["XksProxyConfiguration"]["UriPath"] == "/copy-7/kms/xks/v1"
     for number in range(8):
-        kms.delete_custom_key_store(CustomKeyStoreId=world.made.pop(f"copy {number}"))
+        kms.delete_custom_key_store(CustomKeyStoreId=key_stores.made.pop(f"copy {number}"))
 
 
-def test_every_setting_of_a_key_store_can_be_updated(world: KeyStores) -> None:
+def test_every_setting_of_a_key_store_can_be_updated(key_stores: KeyStores) -> None:
     """The proxy is tested with the new settings."""
-    kms, store = world.kms, world.copy(0)
+    kms, store = key_stores.kms, key_stores.get_unconnected_external_store(0)
     new = {"XksProxyUriEndpoint": "https://localhost", "XksProxyUriPath": "/copy-1/kms/xks/v1"}
     change = {"CustomKeyStoreId": store, "XksProxyConnectivity": "PUBLIC_ENDPOINT", **new}
-    world.proxy.managers = ["WONDERFUL"]
-    assert refusal(kms.update_custom_key_store, **change) == "XksProxyInvalidResponseException"
+    key_stores.proxy.managers = ["WONDERFUL"]
+    assert get_error_code(kms.update_custom_key_store, **change) == "XksProxyInvalidResponseException"
     refused = XKS | {"CustomKeyStoreName": "refused", "XksProxyUriPath": "/copy-2/kms/xks/v1"}
-    assert refusal(kms.create_custom_key_store, **refused) == "XksProxyInvalidResponseException"
-    world.proxy.managers = ["ACTIVE"]
+    assert get_error_code(kms.create_custom_key_store, **refused) == "XksProxyInvalidResponseException"
+    key_stores.proxy.managers = ["ACTIVE"]
     kms.update_custom_key_store(**change, NewCustomKeyStoreName="renamed")
-    description = world.description(store)
+    description = key_stores.describe(store)
     assert description["CustomKeyStoreName"] == "renamed"
     assert description["XksProxyConfiguration"]["UriPath"] == "/copy-1/kms/xks/v1"
-    kms.delete_custom_key_store(CustomKeyStoreId=world.made.pop("copy 0"))
+    kms.delete_custom_key_store(CustomKeyStoreId=key_stores.made.pop("copy 0"))
 
 
-def test_errors_of_the_proxy_are_reported(world: KeyStores) -> None:
+def test_errors_of_the_proxy_are_reported(key_stores: KeyStores) -> None:
     """When a key is created or used, and when the key store is connected."""
-    kms, proxy, key = world.kms, world.proxy, world.key("external keys")
+    kms, proxy, key = key_stores.kms, key_stores.proxy, key_stores.create_key("external keys")
     store, external = key["CustomKeyStoreId"], key["XksKeyConfiguration"]["Id"]
     placed = {"CustomKeyStoreId": store, "Origin": "EXTERNAL_KEY_STORE"}
-    assert refusal(kms.create_key, **placed, XksKeyId=external) == "XksKeyAlreadyInUseException"
-    assert refusal(kms.create_key, **placed, XksKeyId="missing") == "XksKeyNotFoundException"
+    assert get_error_code(kms.create_key, **placed, XksKeyId=external) == "XksKeyAlreadyInUseException"
+    assert get_error_code(kms.create_key, **placed, XksKeyId="missing") == "XksKeyNotFoundException"
     proxy.disabled.add(proxy.add("disabled"))
-    assert refusal(kms.create_key, **placed, XksKeyId="disabled") == "XksKeyInvalidConfigurationException"
-    assert refusal(kms.create_key, **placed | {"CustomKeyStoreId": "cks-1"}, XksKeyId="x") == (
+    assert get_error_code(kms.create_key, **placed, XksKeyId="disabled") == "XksKeyInvalidConfigurationException"
+    assert get_error_code(kms.create_key, **placed | {"CustomKeyStoreId": "cks-1"}, XksKeyId="x") == (
         "CustomKeyStoreNotFoundException"
     )
 
     proxy.disabled.add(external)
-    assert refusal(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
+    assert get_error_code(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
     proxy.disabled.clear()
     proxy.answering = lambda answer: answer | {"ciphertext": "AAAA"}
-    assert refusal(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
+    assert get_error_code(kms.encrypt, KeyId=key["KeyId"], Plaintext=MESSAGE) == "KMSInvalidStateException"
     proxy.answering = lambda answer: answer
 
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
@@ -395,52 +413,56 @@ def test_errors_of_the_proxy_are_reported(world: KeyStores) -> None:
             (["ACTIVE"], SECRET, "DependencyTimeoutException", "XKS_PROXY_TIMED_OUT"),
         ):
             proxy.managers, proxy.secret, proxy.refusing = managers, secret, refusing
-            entry = world.connect(store)
+            entry = key_stores.connect(store)
             assert (entry["ConnectionState"], entry["ConnectionErrorCode"]) == ("FAILED", code)
             assert (
-                refusal(kms.connect_custom_key_store, CustomKeyStoreId=store) == "CustomKeyStoreInvalidStateException"
+                get_error_code(kms.connect_custom_key_store, CustomKeyStoreId=store)
+                == "CustomKeyStoreInvalidStateException"
             )
             kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     finally:
         proxy.managers, proxy.secret, proxy.refusing = ["ACTIVE"], SECRET, ""
 
 
-def test_a_credential_can_be_renewed_while_connected(world: KeyStores) -> None:
+def test_a_credential_can_be_renewed_while_connected(key_stores: KeyStores) -> None:
     """First at the proxy, then here."""
-    key = world.key("external keys")
+    key = key_stores.create_key("external keys")
     renewed = CREDENTIAL | {"RawSecretAccessKey": "t" * 43}
     update = {"CustomKeyStoreId": key["CustomKeyStoreId"], "XksProxyAuthenticationCredential": renewed}
-    assert refusal(world.kms.update_custom_key_store, **update) == "XksProxyIncorrectAuthenticationCredentialException"
-    world.proxy.secret = "t" * 43
+    assert (
+        get_error_code(key_stores.kms.update_custom_key_store, **update)
+        == "XksProxyIncorrectAuthenticationCredentialException"
+    )
+    key_stores.proxy.secret = "t" * 43
     try:
-        world.kms.update_custom_key_store(**update)
-        assert world.kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
+        key_stores.kms.update_custom_key_store(**update)
+        assert key_stores.kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     finally:
-        world.proxy.secret = SECRET
-        world.kms.update_custom_key_store(**update | {"XksProxyAuthenticationCredential": CREDENTIAL})
+        key_stores.proxy.secret = SECRET
+        key_stores.kms.update_custom_key_store(**update | {"XksProxyAuthenticationCredential": CREDENTIAL})
 
 
-def test_errors_of_the_hsm_are_reported(world: KeyStores) -> None:
+def test_errors_of_the_hsm_are_reported(key_stores: KeyStores) -> None:
     """A wrong password and a missing token."""
-    kms, store = world.kms, world.store("HSMs")
+    kms, store = key_stores.kms, key_stores.get_connected_store("HSMs")
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     kms.update_custom_key_store(CustomKeyStoreId=store, KeyStorePassword="sesame-10")
-    entry = world.connect(store)
+    entry = key_stores.connect(store)
     assert (entry["ConnectionState"], entry["ConnectionErrorCode"]) == ("FAILED", "INVALID_CREDENTIALS")
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     kms.update_custom_key_store(
         CustomKeyStoreId=store, KeyStorePassword=PASSWORD, CloudHsmClusterId="cluster-f2b3c4d5e6f"
     )
-    assert world.connect(store)["ConnectionState"] == "CONNECTED"
+    assert key_stores.connect(store)["ConnectionState"] == "CONNECTED"
     kms.disconnect_custom_key_store(CustomKeyStoreId=store)
     kms.update_custom_key_store(CustomKeyStoreId=store, CloudHsmClusterId="cluster-a2b3c4d5e6f")
     absent = HSM | {"CloudHsmClusterId": "cluster-z2b3c4d5e6f", "TrustAnchorCertificate": "another"}
     other = kms.create_custom_key_store(CustomKeyStoreName="absent", **absent)["CustomKeyStoreId"]
-    entry = world.connect(other)
+    entry = key_stores.connect(other)
     assert (entry["ConnectionState"], entry["ConnectionErrorCode"]) == ("FAILED", "CLUSTER_NOT_FOUND")
     kms.disconnect_custom_key_store(CustomKeyStoreId=other)
     kms.delete_custom_key_store(CustomKeyStoreId=other)
-    assert refusal(kms.delete_custom_key_store, CustomKeyStoreId=other) == "CustomKeyStoreNotFoundException"
+    assert get_error_code(kms.delete_custom_key_store, CustomKeyStoreId=other) == "CustomKeyStoreNotFoundException"
 
 
 def test_a_service_without_key_stores_has_an_empty_list(tmp_path: Path) -> None:
@@ -458,24 +480,26 @@ def test_a_service_without_key_stores_has_an_empty_list(tmp_path: Path) -> None:
             (kms.create_key, {"Origin": "AWS_CLOUDHSM"}),
             (kms.generate_random, {"NumberOfBytes": 8}),
         ):
-            assert refusal(ask, **named, **more) == "CustomKeyStoreNotFoundException"
+            assert get_error_code(ask, **named, **more) == "CustomKeyStoreNotFoundException"
         create = kms.create_custom_key_store
-        assert refusal(create, CustomKeyStoreName="new", **HSM) == "CloudHsmClusterNotFoundException"
-        assert refusal(create, CustomKeyStoreName="new", **XKS) == "XksProxyUriUnreachableException"
+        assert get_error_code(create, CustomKeyStoreName="new", **HSM) == "CloudHsmClusterNotFoundException"
+        assert get_error_code(create, CustomKeyStoreName="new", **XKS) == "XksProxyUriUnreachableException"
 
 
-def test_the_key_that_encrypts_key_stores_is_replaced(world: KeyStores) -> None:
+def test_the_key_that_encrypts_key_stores_is_replaced(key_stores: KeyStores) -> None:
     """By the command for all such keys, while the service works."""
-    key, directory = world.key("external keys"), world.service.data / "keystores"
+    key, directory = key_stores.create_key("external keys"), key_stores.service.data / "keystores"
 
     def keys() -> set[bytes]:
         return {path.read_bytes() for path in directory.glob("key-stores.key*")}
 
     before = keys()
-    ended = keystead("principal", "replace-keys", "--only", "key-stores", "--data", str(world.service.data))
+    ended = run_keystead_command(
+        "principal", "replace-keys", "--only", "key-stores", "--data", str(key_stores.service.data)
+    )
     assert ended.returncode == 0, ended.stderr
     while len(keys()) > 1 or keys() == before:
         time.sleep(0.05)
-    world.service.role("keystores").kill()
-    patient = world.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
+    key_stores.service.find_process("keystores").kill()
+    patient = key_stores.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
     assert patient.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["KeyId"] == key["Arn"]

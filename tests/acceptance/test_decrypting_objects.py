@@ -17,14 +17,14 @@ from tests.acceptance.service import Service
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
-PART = 5 * 1024 * 1024
+PART_BYTES = 5 * 1024 * 1024
 BUCKET = "without-the-service"
 
 
 @pytest.fixture(scope="module")
 def client(storage: Service) -> Any:
     """Return a client of the storage service, with a bucket."""
-    found = storage.s3()
+    found = storage.create_s3_client()
     found.create_bucket(Bucket=BUCKET)
     return found
 
@@ -44,12 +44,12 @@ def decrypt(storage: Service, target: Path, key: str, **changed: str) -> subproc
     )
 
 
-def test_objects_open_with_the_customers_permission_alone(storage: Service, client: Any, tmp_path: Path) -> None:
+def test_objects_decrypt_with_only_the_customers_permission(storage: Service, client: Any, tmp_path: Path) -> None:
     """Stored at once or in parts, and after their data key was encrypted again."""
     whole, second = os.urandom(200_000), os.urandom(70_000)
     client.put_object(Bucket=BUCKET, Key="folder/whole.bin", Body=whole)
     upload = client.create_multipart_upload(Bucket=BUCKET, Key="parts", Tagging="team=red")["UploadId"]
-    first = os.urandom(PART)
+    first = os.urandom(PART_BYTES)
     parts = [
         {"PartNumber": number, "ETag": client.upload_part(**at, PartNumber=number, Body=body)["ETag"]}
         for at in ({"Bucket": BUCKET, "Key": "parts", "UploadId": upload},)
@@ -106,7 +106,7 @@ def test_nothing_is_written_without_permission_or_object(storage: Service, clien
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_is_no_file_is_not_replaced_by_one(storage: Service, client: Any, tmp_path: Path) -> None:
+def test_an_output_pipe_is_not_replaced_by_a_regular_file(storage: Service, client: Any, tmp_path: Path) -> None:
     """Whoever names a pipe expects that the plaintext reaches no disk."""
     client.put_object(Bucket=BUCKET, Key="piped", Body=b"piped")
     pipe = tmp_path / "pipe"
@@ -115,7 +115,7 @@ def test_what_is_no_file_is_not_replaced_by_one(storage: Service, client: Any, t
     assert pipe.is_fifo()
 
 
-def test_an_endpoint_that_is_no_url_is_named(storage: Service, client: Any, tmp_path: Path) -> None:
+def test_an_endpoint_that_is_not_a_url_is_named_in_the_error(storage: Service, client: Any, tmp_path: Path) -> None:
     client.put_object(Bucket=BUCKET, Key="far", Body=b"far")
     ended = decrypt(storage, tmp_path / "opened", "far", AWS_ENDPOINT_URL_KMS="keys")
     assert (ended.returncode, "keys is not an HTTP URL" in ended.stderr) == (ExitStatus.USAGE, True)

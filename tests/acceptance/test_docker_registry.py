@@ -16,9 +16,9 @@ from tests.acceptance.service import Service
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 MIB = 1024 * 1024
-CHUNK = 4 * MIB
+CHUNK_BYTES = 4 * MIB
 """Less than a part of an upload may have: the registry copies what it has into another upload."""
-MANIFEST = "application/vnd.oci.image.manifest.v1+json"
+MANIFEST_MEDIA_TYPE = "application/vnd.oci.image.manifest.v1+json"
 send_request = partial(urllib3.request, timeout=120)
 """The default of three seconds is too short for a large blob on a busy machine."""
 
@@ -26,7 +26,7 @@ send_request = partial(urllib3.request, timeout=120)
 @pytest.fixture
 def repository(storage: Service, tmp_path: Path) -> Iterator[str]:
     """Return the URL of a repository of a running registry, which copies all that is larger than 5 MiB in parts."""
-    storage.s3().create_bucket(Bucket="registry")
+    storage.create_s3_client().create_bucket(Bucket="registry")
     bucket = {
         "accesskey": storage.environment["AWS_ACCESS_KEY_ID"],
         "secretkey": storage.environment["AWS_SECRET_ACCESS_KEY"],
@@ -65,8 +65,8 @@ def push(repository: str, blob: bytes) -> dict[str, object]:
     """Upload a blob in chunks, and return how a manifest names it."""
     digest = f"sha256:{sha256(blob).hexdigest()}"
     answer = send_request("POST", f"{repository}/blobs/uploads/")
-    for start in range(0, len(blob), CHUNK):
-        chunk = blob[start : start + CHUNK]
+    for start in range(0, len(blob), CHUNK_BYTES):
+        chunk = blob[start : start + CHUNK_BYTES]
         headers = {
             "Content-Type": "application/octet-stream",
             "Content-Range": f"{start}-{start + len(chunk) - 1}",
@@ -83,18 +83,18 @@ def test_an_image_is_pushed_and_pulled(storage: Service, repository: str) -> Non
     layer, configuration = os.urandom(12 * MIB), b'{"architecture": "amd64", "os": "linux"}'
     manifest = {
         "schemaVersion": 2,
-        "mediaType": MANIFEST,
+        "mediaType": MANIFEST_MEDIA_TYPE,
         "config": {"mediaType": "application/vnd.oci.image.config.v1+json", **push(repository, configuration)},
         "layers": [{"mediaType": "application/vnd.oci.image.layer.v1.tar", **push(repository, layer)}],
     }
     tagged, body = f"{repository}/manifests/latest", json.dumps(manifest).encode()
-    answer = send_request("PUT", tagged, body=body, headers={"Content-Type": MANIFEST})
+    answer = send_request("PUT", tagged, body=body, headers={"Content-Type": MANIFEST_MEDIA_TYPE})
     assert answer.status == 201, answer.data
 
-    pulled = send_request("GET", tagged, headers={"Accept": MANIFEST})
+    pulled = send_request("GET", tagged, headers={"Accept": MANIFEST_MEDIA_TYPE})
     assert pulled.data == body
     for blob in (manifest["config"], *manifest["layers"]):
         content = send_request("GET", f"{repository}/blobs/{blob['digest']}").data
         assert f"sha256:{sha256(content).hexdigest()}" == blob["digest"]
-    stored = storage.s3().list_objects_v2(Bucket="registry")["Contents"]
+    stored = storage.create_s3_client().list_objects_v2(Bucket="registry")["Contents"]
     assert [one["ETag"][-3:] for one in stored if one["Size"] == len(layer)] == ['-3"'], "copied in three parts"

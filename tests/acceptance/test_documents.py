@@ -19,13 +19,13 @@ from tests.acceptance.service import DEFAULT_QUOTAS, REPOSITORY, Service, runnin
 from tests.certificates import create_localhost_certificate
 from tests.simulators.https_proxy import run_https_proxy
 from tests.simulators.identity_provider import IdentityProvider
-from tests.simulators.web_tokens import key_set, signed_token
+from tests.simulators.web_tokens import make_key_set, make_signed_token
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a page has up to thirty commands
 
 README = "README.md"
 TUTORIAL = "docs/tutorial/first-five-minutes.md"
-ABOUT_KEYS = (
+KEY_PAGES = (
     "docs/how-to/encrypt-files.md",
     "docs/how-to/clients.md",
     "docs/how-to/own-operations.md",
@@ -38,7 +38,7 @@ ABOUT_KEYS = (
     "docs/how-to/aws-iam.md",
 )
 """Pages that work whatever other pages have done before, so that those with the same start command can share it."""
-ABOUT_THE_SERVICE = (
+SERVICE_PAGES = (
     "docs/how-to/multiple-regions.md",
     "docs/how-to/users-and-roles.md",
     "docs/how-to/operators-and-quorums.md",
@@ -51,9 +51,9 @@ ABOUT_THE_SERVICE = (
 """Pages that change the domain, or show everything in a new service."""
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROMPT = "$ "
-MARK = "--- next command ---"
+COMMAND_SEPARATOR = "--- next command ---"
 START_COMMAND = re.compile(r"(?:`|^\$ |^ {4})(?:\.venv/bin/)?((?:make|keystead) up\b[^`#\n]*)", re.MULTILINE)
-WITH_THEIR_OWN_TEST = (
+SEPARATELY_TESTED_PAGES = (
     "docs/how-to/continuous-backup.md",
     "docs/how-to/kmip.md",
     "docs/how-to/store-objects.md",
@@ -80,7 +80,7 @@ def start_as_declared(document: str, folder: Path, **settings) -> AbstractContex
     return running_keystead(folder / "keystead-data", *options, *ports, quotas=DEFAULT_QUOTAS, **settings)
 
 
-def steps(document: str) -> list[tuple[str, list[str]]]:
+def read_transcript_steps(document: str) -> list[tuple[str, list[str]]]:
     """Return the commands in a document's transcripts, each with the output that the document shows.
 
     Commands of make are left out: they install and start what the tests have installed and started already.
@@ -95,28 +95,28 @@ def steps(document: str) -> list[tuple[str, list[str]]]:
     return [(command, printed) for command, printed in found if not command.startswith("make ")]
 
 
-def follow(transcript: list[tuple[str, list[str]]], folder: Path) -> list[list[str]]:
+def run_transcript(transcript: list[tuple[str, list[str]]], folder: Path) -> list[list[str]]:
     """Type the commands into one shell, and return the output of each.
 
     Fails if a command fails, or prints something else than the document shows.
     """
-    printed = typed([command for command, _ in transcript], folder)
+    printed = run_in_one_shell([command for command, _ in transcript], folder)
     for (command, shown), found in zip(transcript, printed, strict=True):
         assert not shown or found == shown, command
     return printed
 
 
-def typed(commands: list[str], folder: Path) -> list[list[str]]:
+def run_in_one_shell(commands: list[str], folder: Path) -> list[list[str]]:
     """Return the output of each command, typed one after another into one shell; fails if a command fails."""
     path = f"{folder / 'bin'}:{start_aws_cli()}:{REPOSITORY / '.venv' / 'bin'}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(folder), "AWS_PAGER": "", "LC_ALL": "C.UTF-8"}
     environment["AWS_EC2_METADATA_DISABLED"] = "true"
-    script = f"\necho '{MARK}'\n".join(commands)
+    script = f"\necho '{COMMAND_SEPARATOR}'\n".join(commands)
     ended = subprocess.run(
         ["bash", "-eu", "-c", script], capture_output=True, text=True, check=False, cwd=folder, env=environment
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    printed = [part.strip().splitlines() for part in ended.stdout.split(f"{MARK}\n")]
+    printed = [part.strip().splitlines() for part in ended.stdout.split(f"{COMMAND_SEPARATOR}\n")]
     assert len(printed) == len(commands)
     return printed
 
@@ -147,16 +147,16 @@ def get_shared_installation(tmp_path_factory: pytest.TempPathFactory) -> Iterato
 def test_every_page_with_a_transcript_is_tested() -> None:
     pages = [path for name in ("how-to", "tutorial") for path in (REPOSITORY / "docs" / name).glob("*.md")]
     with_transcripts = {str(path.relative_to(REPOSITORY)) for path in pages if BLOCK.search(path.read_text())}
-    assert with_transcripts == {TUTORIAL, *ABOUT_KEYS, *ABOUT_THE_SERVICE, *WITH_THEIR_OWN_TEST}
+    assert with_transcripts == {TUTORIAL, *KEY_PAGES, *SERVICE_PAGES, *SEPARATELY_TESTED_PAGES}
 
 
 @pytest.mark.xdist_group("pages")
-@pytest.mark.parametrize("document", ABOUT_KEYS)
+@pytest.mark.parametrize("document", KEY_PAGES)
 def test_transcripts_about_keys_print_what_they_show(
     document: str, get_shared_installation: Callable[[str], Service], folder: Path
 ) -> None:
     (folder / "keystead-data").symlink_to(get_shared_installation(document).data)
-    follow(steps(document), folder)
+    run_transcript(read_transcript_steps(document), folder)
 
 
 @pytest.mark.xdist_group("storage")
@@ -164,7 +164,7 @@ def test_transcripts_about_objects_print_what_they_show(storage: Service, folder
     """With the AWS CLI, rclone and s3cmd."""
     assert read_declared_options("docs/how-to/store-objects.md") == ("--storage",), "as the fixture was started"
     (folder / "keystead-data").symlink_to(storage.data)
-    follow(steps("docs/how-to/store-objects.md"), folder)
+    run_transcript(read_transcript_steps("docs/how-to/store-objects.md"), folder)
 
 
 KUBECTL = """\
@@ -185,13 +185,13 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
     (folder / "bin").mkdir()
     (folder / "bin" / "kubectl").write_text(KUBECTL)
     (folder / "bin" / "kubectl").chmod(0o700)
-    (folder / "keys").write_text(json.dumps(key_set()))
+    (folder / "keys").write_text(json.dumps(make_key_set()))
     for name, issuer, subject in (
         ("pod", "https://a.example", "system:serviceaccount:shop:payments"),
         ("job", f"https://{github}", "repo:acme@1234/app@5678:ref:refs/heads/main"),
     ):
         claims = {"iss": issuer, "aud": ["https://keys.example.com"], "sub": subject, "iat": now, "exp": now + 3600}
-        (folder / name).write_text(signed_token(claims))
+        (folder / name).write_text(make_signed_token(claims))
     declared = re.findall(r"^    keystead up (.*)$", (REPOSITORY / page).read_text(), re.MULTILINE)[0].split()
     certificate = create_localhost_certificate(folder, x509.DNSName(github))
     with ExitStack() as stack:
@@ -203,20 +203,20 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
         stack.enter_context(
             running_keystead(folder / "keystead-data", *declared, "--identity-port", "0", environment=network)
         )
-        follow(steps(page), folder)
+        run_transcript(read_transcript_steps(page), folder)
         role = "AWS_ROLE_ARN=arn:aws:iam::000000000000:role/deploy AWS_WEB_IDENTITY_TOKEN_FILE=job"
         commands = [
             'eval "$(keystead env)"; unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY',
             f"{role} aws sts get-caller-identity --query Arn --output text",
         ]
-        assert "assumed-role/deploy/" in typed(commands, folder)[-1][0]
+        assert "assumed-role/deploy/" in run_in_one_shell(commands, folder)[-1][0]
 
 
-@pytest.mark.parametrize("document", ABOUT_THE_SERVICE)
+@pytest.mark.parametrize("document", SERVICE_PAGES)
 def test_transcripts_about_the_service_print_what_they_show(document: str, folder: Path) -> None:
     """In a new service."""
     with start_as_declared(document, folder):
-        follow(steps(document), folder)
+        run_transcript(read_transcript_steps(document), folder)
 
 
 def test_the_first_instructions_work(folder: Path) -> None:
@@ -225,6 +225,6 @@ def test_the_first_instructions_work(folder: Path) -> None:
     with start_as_declared(README, folder) as service:
         service.wait_for_line("try it in another shell")
         banner = [service.wait_for_line("").strip() for _ in range(3)]
-        assert typed(banner, folder)[-1] == ["it works"]
-        follow(steps(README), folder)
-        follow(steps(TUTORIAL), folder)
+        assert run_in_one_shell(banner, folder)[-1] == ["it works"]
+        run_transcript(read_transcript_steps(README), folder)
+        run_transcript(read_transcript_steps(TUTORIAL), folder)

@@ -17,14 +17,14 @@ from aws_encryption_sdk.exceptions import (
 )
 from aws_encryption_sdk.key_providers.kms import KMSMasterKey, StrictAwsKmsMasterKeyProvider
 
-from tests.acceptance.service import Service, policy_without_use
+from tests.acceptance.service import Service, make_management_only_policy
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:aws_encryption_sdk"),
 ]
 
-SIZE = 64 * 1024 * 1024
+FILE_BYTES = 64 * 1024 * 1024
 CONTEXT = {"department": "research", "purpose": "acceptance"}
 
 
@@ -36,20 +36,20 @@ def arn(service: Service) -> str:
 
 
 @pytest.fixture
-def counted() -> list[str]:
+def recorded_requests() -> list[str]:
     """Return a list to which the SDK's requests are added."""
     return []
 
 
 @pytest.fixture
 def provider(
-    service: Service, arn: str, counted: list[str], monkeypatch: pytest.MonkeyPatch
+    service: Service, arn: str, recorded_requests: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> StrictAwsKmsMasterKeyProvider:
     """Return a provider of that key, configured only with the variables of ``keystead env``."""
-    return provider_of(service, [arn], counted, monkeypatch)
+    return make_key_provider(service, [arn], recorded_requests, monkeypatch)
 
 
-def provider_of(
+def make_key_provider(
     service: Service, arns: list[str], counted: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> StrictAwsKmsMasterKeyProvider:
     """Return a provider of keys that records its requests."""
@@ -60,27 +60,27 @@ def provider_of(
     return StrictAwsKmsMasterKeyProvider(key_ids=arns, botocore_session=session)
 
 
-def content_of(path: Path) -> bytes:
+def hash_file(path: Path) -> bytes:
     """Return a file's digest."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").digest()
 
 
-def a_file(path: Path) -> Path:
+def write_large_file(path: Path) -> Path:
     """Write 64 MiB of different bytes."""
     with path.open("wb") as file:
-        for number in range(SIZE // (1024 * 1024)):
+        for number in range(FILE_BYTES // (1024 * 1024)):
             file.write(hashlib.shake_128(number.to_bytes(4, "big")).digest(1024 * 1024))
     return path
 
 
 @pytest.mark.timeout(300)
 def test_a_large_file_is_encrypted_and_decrypted(
-    provider: StrictAwsKmsMasterKeyProvider, tmp_path: Path, counted: list[str]
+    provider: StrictAwsKmsMasterKeyProvider, tmp_path: Path, recorded_requests: list[str]
 ) -> None:
     """With its encryption context. The service sees only data keys."""
     client = aws_encryption_sdk.EncryptionSDKClient()
-    plain = a_file(tmp_path / "plain")
+    plain = write_large_file(tmp_path / "plain")
     with (
         plain.open("rb") as source,
         (tmp_path / "sealed").open("wb") as target,
@@ -94,8 +94,8 @@ def test_a_large_file_is_encrypted_and_decrypted(
     ):
         shutil.copyfileobj(opening, target)
         assert CONTEXT.items() <= opening.header.encryption_context.items()
-    assert content_of(tmp_path / "opened") == content_of(plain)
-    assert counted == ["GenerateDataKey", "Decrypt"]
+    assert hash_file(tmp_path / "opened") == hash_file(plain)
+    assert recorded_requests == ["GenerateDataKey", "Decrypt"]
 
 
 def test_another_encryption_context_is_refused(provider: StrictAwsKmsMasterKeyProvider, service: Service) -> None:
@@ -116,35 +116,39 @@ def test_another_encryption_context_is_refused(provider: StrictAwsKmsMasterKeyPr
 
 
 def test_either_of_two_keys_decrypts_a_message(
-    service: Service, counted: list[str], monkeypatch: pytest.MonkeyPatch
+    service: Service, recorded_requests: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second data key was made with Encrypt."""
     arns = [service.create_client().create_key()["KeyMetadata"]["Arn"] for _ in range(2)]
     client = aws_encryption_sdk.EncryptionSDKClient()
-    both = provider_of(service, arns, counted, monkeypatch)
+    both = make_key_provider(service, arns, recorded_requests, monkeypatch)
     sealed, _ = client.encrypt(source=b"secret", key_provider=both, encryption_context=CONTEXT)
-    assert counted == ["GenerateDataKey", "Encrypt"]
+    assert recorded_requests == ["GenerateDataKey", "Encrypt"]
     for arn in arns:
-        opened, _ = client.decrypt(source=sealed, key_provider=provider_of(service, [arn], counted, monkeypatch))
+        opened, _ = client.decrypt(
+            source=sealed, key_provider=make_key_provider(service, [arn], recorded_requests, monkeypatch)
+        )
         assert opened == b"secret"
 
 
-def test_a_denial_raises_the_sdk_s_own_errors(
-    service: Service, arn: str, counted: list[str], monkeypatch: pytest.MonkeyPatch
+def test_a_denial_raises_the_errors_of_the_sdk(
+    service: Service, arn: str, recorded_requests: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When encrypting and when decrypting."""
-    provider = provider_of(service, [arn], counted, monkeypatch)
+    provider = make_key_provider(service, [arn], recorded_requests, monkeypatch)
     client = aws_encryption_sdk.EncryptionSDKClient()
     sealed, _ = client.encrypt(source=b"secret", key_provider=provider, encryption_context=CONTEXT)
-    service.create_client().put_key_policy(KeyId=arn, Policy=policy_without_use(arn))
+    service.create_client().put_key_policy(KeyId=arn, Policy=make_management_only_policy(arn))
     with pytest.raises(GenerateKeyError):
         client.encrypt(source=b"secret", key_provider=provider, encryption_context=CONTEXT)
     with pytest.raises(DecryptKeyError):
         client.decrypt(source=sealed, key_provider=provider)
-    assert counted == ["GenerateDataKey", "GenerateDataKey", "Decrypt"]
+    assert recorded_requests == ["GenerateDataKey", "GenerateDataKey", "Decrypt"]
 
 
-def test_the_sdk_s_cache_of_data_keys_works(provider: StrictAwsKmsMasterKeyProvider, counted: list[str]) -> None:
+def test_the_data_key_cache_of_the_sdk_works(
+    provider: StrictAwsKmsMasterKeyProvider, recorded_requests: list[str]
+) -> None:
     """The service gets one request for many messages."""
     client = aws_encryption_sdk.EncryptionSDKClient()
     cached = CachingCryptoMaterialsManager(
@@ -158,7 +162,7 @@ def test_the_sdk_s_cache_of_data_keys_works(provider: StrictAwsKmsMasterKeyProvi
         client.encrypt(source=message, materials_manager=cached, encryption_context=CONTEXT)[0] for message in messages
     ]
     assert [client.decrypt(source=one, materials_manager=cached)[0] for one in sealed] == messages
-    assert counted == ["GenerateDataKey", "Decrypt"]
+    assert recorded_requests == ["GenerateDataKey", "Decrypt"]
 
 
 @pytest.mark.parametrize("sealing", list(CommitmentPolicy))

@@ -14,7 +14,7 @@ from keystead.admin.client_model import write_model
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import Service, running_keystead
 
-PATIENT = Config(retries={"mode": "standard", "max_attempts": 10})
+RETRY_CONFIG = Config(retries={"mode": "standard", "max_attempts": 10})
 """For requests that arrive while a process starts again."""
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("event lookup")]
 
@@ -36,7 +36,7 @@ def keystead(service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         aws_access_key_id=environment["AWS_ACCESS_KEY_ID"],
         aws_secret_access_key=environment["AWS_SECRET_ACCESS_KEY"],
         region_name=environment["AWS_DEFAULT_REGION"],
-    ).client("keystead", endpoint_url=service.endpoint, config=PATIENT)
+    ).client("keystead", endpoint_url=service.endpoint, config=RETRY_CONFIG)
 
 
 def test_an_auditor_reads_every_page(service: Service, keystead: Any) -> None:
@@ -60,7 +60,7 @@ def test_a_killed_reader_misses_nothing(service: Service, keystead: Any) -> None
     kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     for _ in range(5):
-        reader = retry_until_success(lambda: service.role("events"))
+        reader = retry_until_success(lambda: service.find_process("events"))
         for _ in range(30):
             kms.encrypt(KeyId=arn, Plaintext=b"x")
         reader.kill()
@@ -71,19 +71,19 @@ def test_a_killed_reader_misses_nothing(service: Service, keystead: Any) -> None
     assert (len(events), len(set(events))) == (151, 151)
 
 
-def test_a_killed_module_is_named(service: Service, keystead: Any) -> None:
+def test_a_lookup_reports_an_unreachable_module(service: Service, keystead: Any) -> None:
     """And the answers are complete again once it is back, also if the reader had to build its index again."""
     kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     assert keystead.lookup_events()["ModulesAway"] == []
-    module = service.role("module-1")
+    module = service.find_process("module-1")
     module.send_signal(signal.SIGSTOP)
     try:
         answer = keystead.lookup_events()
     finally:
         module.send_signal(signal.SIGCONT)
     assert [away["CompleteUntil"] <= answer["CompleteUntil"] for away in answer["ModulesAway"]] == [True]
-    reader = retry_until_success(lambda: service.role("events"))
+    reader = retry_until_success(lambda: service.find_process("events"))
     for path in (service.data / "events").iterdir():
         path.unlink()
     reader.kill()

@@ -33,7 +33,7 @@ from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.failpoint_killer import DEFAULT_MAX_KILLS, FailpointKiller
 from tests.acceptance.observed_modules import read_audit_trails, read_greeting
 from tests.acceptance.recorded_client import RunningService, Worker
-from tests.acceptance.service import count_records_under, keystead, modify_repository
+from tests.acceptance.service import count_records_under, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import (
     CURRENT_PROGRAM,
     HOST_SERVICES,
@@ -45,9 +45,9 @@ from tests.effort import choose_repetitions
 from tests.simulators.history import CallOutcome, History
 from tests.simulators.invariants import check_invariants
 
-KILLS: Final = choose_repetitions(0, 200)
+MIN_KILL_COUNT: Final = choose_repetitions(0, 200)
 """How many there are at least, of the coordinator and of modules; front ends die besides."""
-KEYS: Final = 100
+KEY_COUNT: Final = 100
 SECRET: Final = b"attack at dawn"
 TIMEOUT_SECONDS: Final = 300.0
 
@@ -74,7 +74,7 @@ COORDINATOR_BACKGROUND_STEPS: Final = frozenset({DurableWriteKind.FILE_REPLACEME
 
 T = TypeVar("T")
 Plan = Mapping[str, frozenset[DurableWriteKind]]
-ROUNDS: Final[tuple[Plan, ...]] = (
+ROTATION_PLANS: Final[tuple[Plan, ...]] = (
     {"coordinator": COORDINATOR_STEPS, "module-1": MODULE_STEPS, "module-2": MODULE_STEPS},
     {
         "coordinator": COORDINATOR_BACKGROUND_STEPS,
@@ -107,37 +107,45 @@ class RotatingInstallation:
         self.killer = killer
         client = roles.create_client(max_pool_connections=4)
         with ThreadPoolExecutor(4) as makers:
-            self.keys = list(makers.map(lambda _: client.create_key()["KeyMetadata"]["KeyId"], range(KEYS)))
+            self.keys = list(makers.map(lambda _: client.create_key()["KeyMetadata"]["KeyId"], range(KEY_COUNT)))
             self.blobs = list(
                 makers.map(lambda key: client.encrypt(KeyId=key, Plaintext=SECRET)["CiphertextBlob"], self.keys)
             )
-        self.domain_operator.keep_retired_for(0)
+        self.domain_operator.set_min_retirement_time(0)
 
     def rotate(self) -> None:
         """Rotate, drop the old domain key, and abandon a token that one member cannot promise."""
-        before = self.rotation().number
-        self._retry(lambda: self.domain_operator.order(RotationAction.BEGIN), lambda: self.rotation().number > before)
-        self._retry(lambda: None, lambda: self.rotation().stage == "retired")
+        before = self.fetch_rotation_status().number
         self._retry(
-            lambda: self.domain_operator.order(RotationAction.WAIVE_BACKUP), lambda: not self.rotation().obstacles
+            lambda: self.domain_operator.send_command(RotationAction.BEGIN),
+            lambda: self.fetch_rotation_status().number > before,
         )
-        (old,) = self.rotation().old
-        self._retry(lambda: self.domain_operator.drop(old), lambda: self.rotation().stage == "dropped")
-        self._give_up()
+        self._retry(lambda: None, lambda: self.fetch_rotation_status().stage == "retired")
+        self._retry(
+            lambda: self.domain_operator.send_command(RotationAction.WAIVE_BACKUP),
+            lambda: not self.fetch_rotation_status().obstacles,
+        )
+        (old,) = self.fetch_rotation_status().old
+        self._retry(lambda: self.domain_operator.drop(old), lambda: self.fetch_rotation_status().stage == "dropped")
+        self._abandon_token()
         assert old not in [entry.id for entry in self.domain_operator.state.domain_keys]
         assert count_records_under(self.roles.data, old) == 0
 
-    def _give_up(self) -> None:
-        version = self.domain().version
-        self.killer.hold("module-2")
+    def _abandon_token(self) -> None:
+        version = self.fetch_domain_status().version
+        self.killer.keep_down("module-2")
         made: list[bytes] = []
-        self._retry(lambda: made.append(self.domain_operator.token(AddDomainKey())), lambda: bool(made))
+        self._retry(lambda: made.append(self.domain_operator.request_token(AddDomainKey())), lambda: bool(made))
         (token,) = made
-        self._retry(lambda: self.domain_operator.install(token, 0.5), lambda: self._in_flight() == hash_token(token))
-        self._retry(lambda: self.domain_operator.abandon(token), lambda: self.domain().stage == "abandoning")
-        self.killer.let_go("module-2")
-        self._retry(lambda: None, lambda: self._in_flight() is None)
-        assert self.domain().version == version
+        self._retry(
+            lambda: self.domain_operator.install(token, 0.5), lambda: self._fetch_in_flight_hash() == hash_token(token)
+        )
+        self._retry(
+            lambda: self.domain_operator.abandon(token), lambda: self.fetch_domain_status().stage == "abandoning"
+        )
+        self.killer.bring_up("module-2")
+        self._retry(lambda: None, lambda: self._fetch_in_flight_hash() is None)
+        assert self.fetch_domain_status().version == version
 
     def wait_for_all_kills(self, plan: Plan) -> None:
         """Return once every step of a round was interrupted on both sides.
@@ -147,32 +155,33 @@ class RotatingInstallation:
         """
         retirement = count(1)
         self._retry(
-            lambda: self.domain_operator.keep_retired_for(next(retirement)), lambda: not missed(self.killer, plan)
+            lambda: self.domain_operator.set_min_retirement_time(next(retirement)),
+            lambda: not list_missed_steps(self.killer, plan),
         )
-        self._retry(lambda: None, lambda: self._in_flight() is None)
+        self._retry(lambda: None, lambda: self._fetch_in_flight_hash() is None)
 
     def check(self) -> None:
         """Assert that every original ciphertext decrypts, and that both modules have the same token."""
         client = self.roles.create_client(max_pool_connections=4)
         with ThreadPoolExecutor(4) as readers:
             opened = readers.map(lambda blob: client.decrypt(CiphertextBlob=blob)["Plaintext"], self.blobs)
-            assert list(opened) == [SECRET] * KEYS
+            assert list(opened) == [SECRET] * KEY_COUNT
         greetings = [read_greeting(self.roles.data, name) for name in ("module-1", "module-2")]
         assert {greeting and greeting.token_hash for greeting in greetings} == {self.domain_operator.directory.hash}
         assert len(self.domain_operator.state.domain_keys) == 1
 
-    def rotation(self) -> RotationStatus:
+    def fetch_rotation_status(self) -> RotationStatus:
         """Return the status of the rotation, once the coordinator answers."""
-        return self._answered(self.domain_operator.status)
+        return self._call_until_success(self.domain_operator.read_rotation_status)
 
-    def domain(self) -> DomainStatus:
+    def fetch_domain_status(self) -> DomainStatus:
         """Return the status of the domain, once the coordinator answers."""
-        return self._answered(self.domain_operator.installation_status)
+        return self._call_until_success(self.domain_operator.read_installation_status)
 
-    def _in_flight(self) -> bytes | None:
-        return self.domain().in_flight_hash
+    def _fetch_in_flight_hash(self) -> bytes | None:
+        return self.fetch_domain_status().in_flight_hash
 
-    def _answered(self, ask: Callable[[], T]) -> T:
+    def _call_until_success(self, ask: Callable[[], T]) -> T:
         answers: list[T] = []
         self._retry(lambda: answers.append(ask()), lambda: bool(answers))
         return answers[-1]
@@ -181,25 +190,27 @@ class RotatingInstallation:
         """Repeat an action until it is done, as an operator does without an answer."""
         begun = time.monotonic()
         while not done():
-            assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{self.killer.report()}\n{self.roles.logs()}"
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, (
+                f"{self.killer.format_report()}\n{self.roles.read_logs()}"
+            )
             with suppress(KeysteadError, TimeoutError, OSError):
                 attempt()
             time.sleep(0.02)
 
 
-def kills(killer: FailpointKiller) -> int:
+def count_kills(killer: FailpointKiller) -> int:
     """Return how often the processes that install and rotate were killed."""
     return sum(kill.role != "cryptography" for kill in killer.kills)
 
 
-def missed(killer: FailpointKiller, plan: Plan) -> list[tuple[str, str]]:
+def list_missed_steps(killer: FailpointKiller, plan: Plan) -> list[tuple[str, str]]:
     """Return the steps at which a process was not killed."""
     places = [(role, f"{side}-{step}") for role, steps in plan.items() for step in steps for side in FailpointPosition]
-    return [place for place in places if not killer.times_killed(*place)]
+    return [place for place in places if not killer.count_kills(*place)]
 
 
 @contextmanager
-def used(roles: RunningService, history: History) -> Iterator[None]:
+def run_client_load(roles: RunningService, history: History) -> Iterator[None]:
     """Run a client that uses, creates and changes keys for the duration of the block; then check all answers again."""
     stop, worker = threading.Event(), Worker(roles, history, 0, 1)
     working = threading.Thread(target=worker.run, args=(stop,))
@@ -210,7 +221,7 @@ def used(roles: RunningService, history: History) -> Iterator[None]:
         stop.set()
         working.join()
     history.closing = time.monotonic()
-    worker.read_again()
+    worker.decrypt_acknowledged_ciphertexts()
 
 
 def test_every_durable_step_is_covered() -> None:
@@ -218,7 +229,7 @@ def test_every_durable_step_is_covered() -> None:
     assert frozenset().union(
         *(
             steps
-            for plan in (*ROUNDS, SWEEP_PLAN, ARCHIVING_PLAN, UPGRADE_PLAN, IDENTITY_STORE_PLAN)
+            for plan in (*ROTATION_PLANS, SWEEP_PLAN, ARCHIVING_PLAN, UPGRADE_PLAN, IDENTITY_STORE_PLAN)
             for steps in plan.values()
         )
     ) == frozenset(DurableWriteKind)
@@ -234,18 +245,18 @@ def test_rotations_survive_a_kill_on_both_sides_of_every_step(tmp_path: Path) ->
         FailpointKiller(roles, choose_repetitions(1, DEFAULT_MAX_KILLS)) as killer,
     ):
         turning = RotatingInstallation(roles, killer)
-        with used(roles, history):
+        with run_client_load(roles, history):
             number = 0
-            while number < len(ROUNDS) or kills(killer) < KILLS:
-                killer.round(ROUNDS[number % len(ROUNDS)])
+            while number < len(ROTATION_PLANS) or count_kills(killer) < MIN_KILL_COUNT:
+                killer.start_round(ROTATION_PLANS[number % len(ROTATION_PLANS)])
                 turning.rotate()
-                turning.wait_for_all_kills(ROUNDS[number % len(ROUNDS)])
+                turning.wait_for_all_kills(ROTATION_PLANS[number % len(ROTATION_PLANS)])
                 number += 1
-            killer.round({})
+            killer.start_round({})
         turning.check()
-        print(killer.report())  # noqa: T201 - which steps were hit
+        print(killer.format_report())  # noqa: T201 - which steps were hit
     assert killer.unexpected == []
-    assert [place for plan in ROUNDS for place in missed(killer, plan)] == []
+    assert [place for plan in ROTATION_PLANS for place in list_missed_steps(killer, plan)] == []
     assert any(call.fate is CallOutcome.DONE for call in history.calls)
     read_audit_trails(tmp_path / "data", history)
     check_invariants(history).require("I1", "I3", "I7", "I9")
@@ -263,7 +274,7 @@ def test_exactly_the_due_deletions_happen_despite_kills(tmp_path: Path) -> None:
         for key in due:
             client.schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
         client.schedule_key_deletion(KeyId=waiting, PendingWindowInDays=30)
-        _interrupted_sweep(roles, 8, len(due))
+        _run_interrupted_sweep(roles, 8, len(due))
         for key in due:
             with pytest.raises(ClientError, match="NotFoundException"):
                 client.describe_key(KeyId=key)
@@ -284,7 +295,7 @@ def test_each_due_key_rotates_once_despite_kills(tmp_path: Path) -> None:
             client.enable_key_rotation(KeyId=key, RotationPeriodInDays=90)
         client.enable_key_rotation(KeyId=waiting, RotationPeriodInDays=101)
         day = {key: client.get_key_rotation_status(KeyId=key)["NextRotationDate"] for key in keys}
-        _interrupted_sweep(roles, 100, len(due))
+        _run_interrupted_sweep(roles, 100, len(due))
         for key in keys:
             rotations = client.list_key_rotations(KeyId=key)["Rotations"]
             assert [one["RotationType"] for one in rotations] == ["AUTOMATIC"] * (key in due)
@@ -315,20 +326,20 @@ def test_no_audit_record_is_lost_despite_kills(tmp_path: Path) -> None:
             roles.archive_to(archive, "module-1")  # restarts it, so that it begins another part
         roles.start("audit")
         with FailpointKiller(roles, 1) as killer:
-            killer.round(ARCHIVING_PLAN)
+            killer.start_round(ARCHIVING_PLAN)
             begun = time.monotonic()
-            while missed(killer, ARCHIVING_PLAN):
-                assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{killer.report()}\n{roles.logs()}"
+            while list_missed_steps(killer, ARCHIVING_PLAN):
+                assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{killer.format_report()}\n{roles.read_logs()}"
                 time.sleep(0.1)
-            killer.round({})
+            killer.start_round({})
         roles.wait_until_served()
         use()
         assert killer.unexpected == []
     places = ("--data", str(roles.data), "--archive", str(archive))
-    verified = keystead("audit", "verify", *places)
+    verified = run_keystead_command("audit", "verify", *places)
     assert verified.returncode == 0, verified.stderr
     assert "before" not in verified.stdout
-    shown = keystead("audit", "show", "--json", *places).stdout.splitlines()
+    shown = run_keystead_command("audit", "show", "--json", *places).stdout.splitlines()
     assert answered <= {json.loads(line)["requestID"] for line in shown}
     assert not (roles.data / "module-1" / "audit" / "1.log").exists()
 
@@ -351,7 +362,7 @@ def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> Non
             roles.start("coordinator", f"{side}-{DurableWriteKind.FORMAT_LEVEL}:kill")
             begun = time.monotonic()
             while roles.processes["coordinator"].poll() is None:
-                assert time.monotonic() - begun < TIMEOUT_SECONDS, roles.logs()
+                assert time.monotonic() - begun < TIMEOUT_SECONDS, roles.read_logs()
                 with suppress(KeysteadError):
                     asyncio.run(fetch_format_levels(UnixNetwork(), roles.coordinator, MAX_SUPPORTED_FORMAT_LEVEL))
                 time.sleep(0.05)
@@ -359,16 +370,16 @@ def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> Non
             assert asyncio.run(level()) == expected
 
 
-def _interrupted_sweep(roles: ServiceProcesses, days: int, due: int) -> None:
+def _run_interrupted_sweep(roles: ServiceProcesses, days: int, due: int) -> None:
     """Run a coordinator days ahead that is killed on both sides of each change, then return to the present."""
     _restart(roles, make_clock_ahead_program(days))
     with FailpointKiller(roles) as killer:
-        killer.round(SWEEP_PLAN)
+        killer.start_round(SWEEP_PLAN)
         begun = time.monotonic()
         while len(killer.kills) < 2 * due:
-            assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{killer.report()}\n{roles.logs()}"
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, f"{killer.format_report()}\n{roles.read_logs()}"
             time.sleep(0.05)
-    print(killer.report())  # noqa: T201 - which steps were hit
+    print(killer.format_report())  # noqa: T201 - which steps were hit
     assert killer.unexpected == []
     assert [kill.point for kill in killer.kills] == [
         "before-key-change",

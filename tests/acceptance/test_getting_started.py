@@ -13,10 +13,10 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import (
     REPOSITORY,
     Service,
-    aws,
     call_extension_operation,
-    keystead,
     read_status_json,
+    run_aws_command,
+    run_keystead_command,
     running_keystead,
 )
 
@@ -27,16 +27,23 @@ def test_the_aws_cli_creates_a_key_encrypts_and_decrypts(service: Service, tmp_p
     """With an alias and a file."""
     secret = tmp_path / "secret.bin"
     secret.write_bytes(bytes(range(256)) * 8)
-    created = json.loads(aws(service, "create-key", "--description", "my first key").stdout)["KeyMetadata"]
+    created = json.loads(run_aws_command(service, "create-key", "--description", "my first key").stdout)["KeyMetadata"]
     assert created["KeyState"] == "Enabled"
     assert (
-        aws(service, "create-alias", "--alias-name", "alias/first", "--target-key-id", created["KeyId"]).returncode == 0
+        run_aws_command(
+            service, "create-alias", "--alias-name", "alias/first", "--target-key-id", created["KeyId"]
+        ).returncode
+        == 0
     )
 
-    sealed = json.loads(aws(service, "encrypt", "--key-id", "alias/first", "--plaintext", f"fileb://{secret}").stdout)
+    sealed = json.loads(
+        run_aws_command(service, "encrypt", "--key-id", "alias/first", "--plaintext", f"fileb://{secret}").stdout
+    )
     assert sealed["KeyId"] == created["Arn"]
     (tmp_path / "sealed.bin").write_bytes(base64.b64decode(sealed["CiphertextBlob"]))
-    opened = json.loads(aws(service, "decrypt", "--ciphertext-blob", f"fileb://{tmp_path / 'sealed.bin'}").stdout)
+    opened = json.loads(
+        run_aws_command(service, "decrypt", "--ciphertext-blob", f"fileb://{tmp_path / 'sealed.bin'}").stdout
+    )
     assert base64.b64decode(opened["Plaintext"]) == secret.read_bytes()
 
 
@@ -65,7 +72,7 @@ def test_the_error_for_a_feature_that_is_off_says_how_to_turn_it_on(
 
 def test_iam_requests_without_an_identity_service_stay_on_this_host(service: Service) -> None:
     assert service.environment["AWS_ENDPOINT_URL_IAM"] == service.endpoint
-    assert "--identity" in aws(service, "list-users", of="iam").stderr
+    assert "--identity" in run_aws_command(service, "list-users", of="iam").stderr
 
 
 def test_a_restart_keeps_keys_credentials_and_settings(tmp_path: Path) -> None:
@@ -89,7 +96,7 @@ def test_a_restart_keeps_keys_credentials_and_settings(tmp_path: Path) -> None:
 
 def test_a_directory_in_use_is_refused(service: Service) -> None:
     """The error names the process that uses it, and what to do."""
-    refused = keystead("up", "--data", str(service.data), "--port", "0")
+    refused = run_keystead_command("up", "--data", str(service.data), "--port", "0")
     assert refused.returncode == ExitStatus.REFUSED
     assert "in use by another keystead" in refused.stderr
     assert "--data" in refused.stderr
@@ -98,13 +105,13 @@ def test_a_directory_in_use_is_refused(service: Service) -> None:
 def test_a_port_in_use_is_refused(service: Service, tmp_path: Path) -> None:
     """And nothing is left behind."""
     port = service.endpoint.rpartition(":")[2]
-    refused = keystead("up", "--data", str(tmp_path / "other"), "--port", port)
+    refused = run_keystead_command("up", "--data", str(tmp_path / "other"), "--port", port)
     assert refused.returncode == ExitStatus.FAILED
     assert f"port {port} on 127.0.0.1 is taken" in refused.stderr
 
 
 def test_plain_http_beyond_loopback_is_refused(tmp_path: Path) -> None:
     """Without TLS the service listens only on the loopback interface."""
-    refused = keystead("up", "--data", str(tmp_path / "open"), "--host", "0.0.0.0", "--port", "0")  # noqa: S104
+    refused = run_keystead_command("up", "--data", str(tmp_path / "open"), "--host", "0.0.0.0", "--port", "0")  # noqa: S104
     assert refused.returncode == ExitStatus.REFUSED
     assert "needs TLS" in refused.stderr

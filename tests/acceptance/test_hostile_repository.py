@@ -19,7 +19,7 @@ pytestmark = [
     only_sqlite("the attacks are in its SQL; what modules verify is the same"),
 ]
 
-REFUSED = {"KMSInternalException", "ThrottlingException"}
+REJECTION_ERROR_CODES = {"KMSInternalException", "ThrottlingException"}
 """An internal failure without detail; or, for a change that never finds the row as it was read, to try again later."""
 DETECTION_TIMEOUT_SECONDS = 15.0
 """Seconds in which what was altered must be noticed; records are kept for one."""
@@ -57,7 +57,7 @@ class StoredKeys:
         """Encrypt with an alias that exists only in the database."""
         return self.kms.encrypt(KeyId="alias/forged", Plaintext=SECRET)
 
-    def all_aliases(self) -> Any:
+    def list_all_aliases(self) -> Any:
         """List all aliases."""
         return self.kms.list_aliases()
 
@@ -73,27 +73,27 @@ class StoredKeys:
         """Describe the first key."""
         return self.kms.describe_key(KeyId=self.one)
 
-    def tags(self) -> Any:
+    def list_tags(self) -> Any:
         """List the tags of the first key."""
         return self.kms.list_resource_tags(KeyId=self.one)
 
-    def policy(self) -> Any:
+    def get_policy(self) -> Any:
         """Return the first key's policy."""
         return self.kms.get_key_policy(KeyId=self.one)
 
-    def aliases(self) -> Any:
+    def list_aliases(self) -> Any:
         """List the aliases."""
         return self.kms.list_aliases(KeyId=self.one)
 
-    def grants(self) -> Any:
+    def list_grants(self) -> Any:
         """List the grants of the first key."""
         return self.kms.list_grants(KeyId=self.one)
 
-    def keys(self) -> Any:
+    def list_keys(self) -> Any:
         """List all keys, including those of other tests."""
         return self.kms.list_keys(Limit=1000)
 
-    def public_key(self) -> Any:
+    def get_public_key(self) -> Any:
         """Return the key pair's public key."""
         return self.kms.get_public_key(KeyId=self.pair)
 
@@ -107,7 +107,7 @@ class StoredKeys:
 
 
 @pytest.fixture
-def scene(service: Service) -> StoredKeys:
+def stored_keys(service: Service) -> StoredKeys:
     """Return new keys of the running service."""
     kms = service.create_client(retries={"total_max_attempts": 1})
     one, other = (kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
@@ -128,7 +128,7 @@ def scene(service: Service) -> StoredKeys:
     return StoredKeys(kms, one, other, alias, old, new, of_other, pair, signature)
 
 
-def altered(service: Service, *statements: str, **values: str) -> None:
+def alter_database(service: Service, *statements: str, **values: str) -> None:
     """Write to the database as its administrator can."""
     with closing(sqlite3.connect(service.data / "repository.sqlite", timeout=30)) as database:
         database.create_function("flipped", 1, lambda content: bytes([*content[:-1], content[-1] ^ 1]))
@@ -137,7 +137,7 @@ def altered(service: Service, *statements: str, **values: str) -> None:
         database.commit()
 
 
-def swapped(table: str, column: str) -> tuple[str, ...]:
+def make_column_swap_statements(table: str, column: str) -> tuple[str, ...]:
     """Return the statements that swap a column between the two keys' rows."""
     other = f"(SELECT {column} FROM {table} AS them WHERE them.key_id = :other LIMIT 1)"
     mine = f"(SELECT {column} FROM kept LIMIT 1)"
@@ -148,7 +148,7 @@ def swapped(table: str, column: str) -> tuple[str, ...]:
     )
 
 
-def exchanged(table: str) -> tuple[str, ...]:
+def make_row_swap_statements(table: str) -> tuple[str, ...]:
     """Return the statements that swap the two keys' rows."""
     return (
         f"UPDATE {table} SET key_id = 'nobody' WHERE key_id = :one",
@@ -158,16 +158,18 @@ def exchanged(table: str) -> tuple[str, ...]:
 
 
 SELECT_VERSION_TOKEN = "(SELECT token FROM key_tokens AS them WHERE them.key_id = :one AND them.version = {})"
-GRANTS_OF_OTHER = "(SELECT content FROM key_attachments AS them WHERE them.key_id = :other AND them.kind = 'grants')"
+SELECT_GRANTS_OF_OTHER_KEY = (
+    "(SELECT content FROM key_attachments AS them WHERE them.key_id = :other AND them.kind = 'grants')"
+)
 Use = Callable[[StoredKeys], Any]
 
 CASES: dict[str, tuple[tuple[str, ...], Use]] = {
-    "keys.head: of another key": (swapped("keys", "head"), StoredKeys.encrypt),
-    "keys.head: of another key, to decrypt": (swapped("keys", "head"), StoredKeys.decrypt_new),
-    "keys.head: of another key, to describe": (swapped("keys", "head"), StoredKeys.describe),
+    "keys.head: of another key": (make_column_swap_statements("keys", "head"), StoredKeys.encrypt),
+    "keys.head: of another key, to decrypt": (make_column_swap_statements("keys", "head"), StoredKeys.decrypt_new),
+    "keys.head: of another key, to describe": (make_column_swap_statements("keys", "head"), StoredKeys.describe),
     "keys.head: of another key, to list": (
         ("UPDATE keys SET head = flipped(head) WHERE key_id = :one",),
-        StoredKeys.keys,
+        StoredKeys.list_keys,
     ),
     "keys.head: a flipped bit": (("UPDATE keys SET head = flipped(head) WHERE key_id = :one",), StoredKeys.encrypt),
     "keys.head: empty": (("UPDATE keys SET head = x'' WHERE key_id = :one",), StoredKeys.encrypt),
@@ -177,11 +179,15 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
     ),
     "keys.head_hash: another": (("UPDATE keys SET head_hash = zeroblob(32) WHERE key_id = :one",), StoredKeys.disable),
     "keys and all that hangs on them: exchanged": (
-        (*exchanged("keys"), *exchanged("key_tokens"), *exchanged("key_attachments")),
+        (
+            *make_row_swap_statements("keys"),
+            *make_row_swap_statements("key_tokens"),
+            *make_row_swap_statements("key_attachments"),
+        ),
         StoredKeys.encrypt,
     ),
-    "key_tokens: exchanged": (exchanged("key_tokens"), StoredKeys.encrypt),
-    "key_tokens.token: of another key": (swapped("key_tokens", "token"), StoredKeys.decrypt_old),
+    "key_tokens: exchanged": (make_row_swap_statements("key_tokens"), StoredKeys.encrypt),
+    "key_tokens.token: of another key": (make_column_swap_statements("key_tokens", "token"), StoredKeys.decrypt_old),
     "key_tokens.token: of another version": (
         ("UPDATE key_tokens SET token = " + SELECT_VERSION_TOKEN.format(1) + " WHERE key_id = :one AND version = 2",),
         StoredKeys.encrypt,
@@ -209,11 +215,11 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
     ),
     "key_attachments.content: another policy, to read": (
         ("UPDATE key_attachments SET content = x'7b7d' WHERE key_id = :one AND kind = 'policy'",),
-        StoredKeys.policy,
+        StoredKeys.get_policy,
     ),
     "key_attachments.content: other tags": (
         ("UPDATE key_attachments SET content = flipped(content) WHERE key_id = :one AND kind = 'tags'",),
-        StoredKeys.tags,
+        StoredKeys.list_tags,
     ),
     "key_attachments.content: other aliases": (
         ("UPDATE key_attachments SET content = flipped(content) WHERE key_id = :one AND kind = 'aliases'",),
@@ -221,7 +227,7 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
     ),
     "key_attachments.content: another public key": (
         ("UPDATE key_attachments SET content = flipped(content) WHERE key_id = :pair AND kind = 'public_key'",),
-        StoredKeys.public_key,
+        StoredKeys.get_public_key,
     ),
     "key_attachments.content: another public key, to verify": (
         ("UPDATE key_attachments SET content = flipped(content) WHERE key_id = :pair AND kind = 'public_key'",),
@@ -229,15 +235,15 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
     ),
     "key_attachments.content: other grants": (
         ("UPDATE key_attachments SET content = flipped(content) WHERE key_id = :one AND kind = 'grants'",),
-        StoredKeys.grants,
+        StoredKeys.list_grants,
     ),
     "key_attachments.content: the grants of another key": (
-        (f"UPDATE key_attachments SET content = {GRANTS_OF_OTHER} WHERE key_id = :one AND kind = 'grants'",),
-        StoredKeys.grants,
+        (f"UPDATE key_attachments SET content = {SELECT_GRANTS_OF_OTHER_KEY} WHERE key_id = :one AND kind = 'grants'",),
+        StoredKeys.list_grants,
     ),
     "key_attachments: the grants are missing": (
         ("DELETE FROM key_attachments WHERE key_id = :one AND kind = 'grants'",),
-        StoredKeys.grants,
+        StoredKeys.list_grants,
     ),
     "key_attachments.kind: another": (
         ("UPDATE key_attachments SET kind = 'public_key' WHERE key_id = :one AND kind = 'policy'",),
@@ -257,7 +263,7 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
     ),
     "aliases.name: another name, to list": (
         ("UPDATE aliases SET name = 'alias/forged' WHERE key_id = :one",),
-        StoredKeys.all_aliases,
+        StoredKeys.list_all_aliases,
     ),
     "aliases: a row is added": (
         ("INSERT INTO aliases SELECT account, region, 'alias/forged', key_id FROM aliases WHERE key_id = :one",),
@@ -266,7 +272,7 @@ CASES: dict[str, tuple[tuple[str, ...], Use]] = {
 }
 
 
-ALARMING = (
+NOTIFICATION_CASES = (
     "keys.head: a flipped bit",
     "key_attachments.content: another policy",
     "key_attachments.content: the grants of another key",
@@ -275,47 +281,49 @@ ALARMING = (
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_an_altered_row_makes_its_operations_fail(service: Service, scene: StoredKeys, name: str) -> None:
+def test_an_altered_row_makes_its_operations_fail(service: Service, stored_keys: StoredKeys, name: str) -> None:
     """Until a cached record expires, the operation is answered as before."""
     statements, use = CASES[name]
-    with service_restored(service):
-        altered(service, *statements, one=scene.one, other=scene.other, pair=scene.pair)
-        assert until_refused(lambda: use(scene)) in REFUSED
+    with restore_rows_afterwards(service):
+        alter_database(service, *statements, one=stored_keys.one, other=stored_keys.other, pair=stored_keys.pair)
+        assert repeat_until_error(lambda: use(stored_keys)) in REJECTION_ERROR_CODES
 
 
-@pytest.mark.parametrize("name", ALARMING)
-def test_operators_are_notified_of_altered_records(service: Service, scene: StoredKeys, name: str) -> None:
+@pytest.mark.parametrize("name", NOTIFICATION_CASES)
+def test_operators_are_notified_of_altered_records(service: Service, stored_keys: StoredKeys, name: str) -> None:
     """The coordinator's log and notifications name the module and the reason."""
     statements, use = CASES[name]
-    before = alarms(service)
-    with service_restored(service):
-        altered(service, *statements, one=scene.one, other=scene.other)
-        assert until_refused(lambda: use(scene)) in REFUSED
+    before = count_notifications(service)
+    with restore_rows_afterwards(service):
+        alter_database(service, *statements, one=stored_keys.one, other=stored_keys.other)
+        assert repeat_until_error(lambda: use(stored_keys)) in REJECTION_ERROR_CODES
         limit = time.monotonic() + DETECTION_TIMEOUT_SECONDS
-        while alarms(service) == before:
+        while count_notifications(service) == before:
             assert time.monotonic() < limit
 
 
-def alarms(service: Service, why: str = "records_altered") -> int:
+def count_notifications(service: Service, why: str = "records_altered") -> int:
     """Return how often operators were notified for a reason."""
     return (service.data / "logs" / "coordinator.log").read_text().count(why)
 
 
-def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, scene: StoredKeys) -> None:
+def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, stored_keys: StoredKeys) -> None:
     """And operators are notified."""
-    enabled = rows_of(service)
-    scene.disable()
-    with service_restored(service):
-        put_back(service, enabled)
+    enabled = read_all_rows(service)
+    stored_keys.disable()
+    with restore_rows_afterwards(service):
+        restore_rows(service, enabled)
         limit = time.monotonic() + OUTDATED_RECORD_GRACE_PERIOD_MS / 1000 + DETECTION_TIMEOUT_SECONDS
-        while not alarms(service, "the record is older than another one of this key that the module has seen"):
+        while not count_notifications(
+            service, "the record is older than another one of this key that the module has seen"
+        ):
             with pytest.raises(ClientError) as refused:
-                scene.encrypt()
-            assert refused.value.response["Error"]["Code"] in REFUSED
+                stored_keys.encrypt()
+            assert refused.value.response["Error"]["Code"] in REJECTION_ERROR_CODES
             assert time.monotonic() < limit
 
 
-def until_refused(use: Callable[[], Any]) -> str:
+def repeat_until_error(use: Callable[[], Any]) -> str:
     """Return the first error of a repeated operation; fails after too long."""
     limit = time.monotonic() + DETECTION_TIMEOUT_SECONDS
     while time.monotonic() < limit:
@@ -330,13 +338,13 @@ TABLES = ("keys", "key_tokens", "key_attachments", "aliases", "domain_keys")
 Rows = dict[str, list[tuple[Any, ...]]]
 
 
-def rows_of(service: Service) -> Rows:
+def read_all_rows(service: Service) -> Rows:
     """Return all rows by table."""
     with closing(sqlite3.connect(service.data / "repository.sqlite", timeout=30)) as database:
         return {table: database.execute(f"SELECT * FROM {table}").fetchall() for table in TABLES}
 
 
-def put_back(service: Service, stored: Rows) -> None:
+def restore_rows(service: Service, stored: Rows) -> None:
     """Replace all rows by these."""
     with closing(sqlite3.connect(service.data / "repository.sqlite", timeout=30)) as database:
         for table, rows in stored.items():
@@ -348,57 +356,61 @@ def put_back(service: Service, stored: Rows) -> None:
 
 
 @contextmanager
-def service_restored(service: Service) -> Iterator[None]:
+def restore_rows_afterwards(service: Service) -> Iterator[None]:
     """Restore all rows afterwards, because tests share the service."""
-    stored = rows_of(service)
+    stored = read_all_rows(service)
     try:
         yield
     finally:
-        put_back(service, stored)
+        restore_rows(service, stored)
 
 
-def test_unaltered_records_work(scene: StoredKeys) -> None:
+def test_unaltered_records_work(stored_keys: StoredKeys) -> None:
     """Otherwise the failures in the other tests would show nothing."""
-    assert scene.encrypt()["KeyId"].endswith(scene.one)
-    assert scene.encrypt_by_alias()["KeyId"].endswith(scene.one)
-    assert scene.decrypt_old()["Plaintext"] == scene.decrypt_new()["Plaintext"] == SECRET
-    assert scene.tags()["Tags"] == [{"TagKey": "owner", "TagValue": "research"}]
-    assert [alias["AliasName"] for alias in scene.aliases()["Aliases"]] == [scene.alias]
-    assert [grant["GranteePrincipal"] for grant in scene.grants()["Grants"]] == [ALICE]
-    assert scene.policy()["PolicyName"] == "default"
-    assert scene.describe()["KeyMetadata"]["KeyId"] == scene.one
-    assert scene.public_key()["KeyId"].endswith(scene.pair)
-    assert scene.verify()["SignatureValid"]
+    assert stored_keys.encrypt()["KeyId"].endswith(stored_keys.one)
+    assert stored_keys.encrypt_by_alias()["KeyId"].endswith(stored_keys.one)
+    assert stored_keys.decrypt_old()["Plaintext"] == stored_keys.decrypt_new()["Plaintext"] == SECRET
+    assert stored_keys.list_tags()["Tags"] == [{"TagKey": "owner", "TagValue": "research"}]
+    assert [alias["AliasName"] for alias in stored_keys.list_aliases()["Aliases"]] == [stored_keys.alias]
+    assert [grant["GranteePrincipal"] for grant in stored_keys.list_grants()["Grants"]] == [ALICE]
+    assert stored_keys.get_policy()["PolicyName"] == "default"
+    assert stored_keys.describe()["KeyMetadata"]["KeyId"] == stored_keys.one
+    assert stored_keys.get_public_key()["KeyId"].endswith(stored_keys.pair)
+    assert stored_keys.verify()["SignatureValid"]
 
 
-def test_no_writes_are_accepted_under_a_fenced_domain_key(service: Service, scene: StoredKeys) -> None:
+def test_no_writes_are_accepted_under_a_fenced_domain_key(service: Service, stored_keys: StoredKeys) -> None:
     """Keys can still be used."""
-    with service_restored(service):
-        altered(service, "UPDATE domain_keys SET writable = 0")
-        assert until_refused(scene.disable) in REFUSED
-        assert scene.encrypt()["KeyId"].endswith(scene.one)
-        assert scene.describe()["KeyMetadata"]["KeyState"] == "Enabled"
+    with restore_rows_afterwards(service):
+        alter_database(service, "UPDATE domain_keys SET writable = 0")
+        assert repeat_until_error(stored_keys.disable) in REJECTION_ERROR_CODES
+        assert stored_keys.encrypt()["KeyId"].endswith(stored_keys.one)
+        assert stored_keys.describe()["KeyMetadata"]["KeyState"] == "Enabled"
 
 
-def test_the_sealed_metadata_decides_who_owns_a_key(service: Service, scene: StoredKeys) -> None:
+def test_the_sealed_metadata_decides_who_owns_a_key(service: Service, stored_keys: StoredKeys) -> None:
     """The columns with account, region and domain key are an index: a key can be hidden by them, and not given away."""
-    before = scene.describe()["KeyMetadata"]
-    with service_restored(service):
-        altered(service, "UPDATE keys SET head_domain_key = zeroblob(16) WHERE key_id = :one", one=scene.one)
-        altered(service, "UPDATE key_tokens SET domain_key = zeroblob(16) WHERE key_id = :one", one=scene.one)
-        assert scene.describe()["KeyMetadata"] == before
+    before = stored_keys.describe()["KeyMetadata"]
+    with restore_rows_afterwards(service):
+        alter_database(
+            service, "UPDATE keys SET head_domain_key = zeroblob(16) WHERE key_id = :one", one=stored_keys.one
+        )
+        alter_database(
+            service, "UPDATE key_tokens SET domain_key = zeroblob(16) WHERE key_id = :one", one=stored_keys.one
+        )
+        assert stored_keys.describe()["KeyMetadata"] == before
         owner = "account = '999999999999', region = 'eu-west-9'"
-        altered(service, f"UPDATE keys SET {owner} WHERE key_id = :one", one=scene.one)
-        assert scene.one not in {key["KeyId"] for key in scene.keys()["Keys"]}
-        assert until_refused(scene.describe) == "NotFoundException"
-        assert scene.decrypt_old()["Plaintext"] == scene.decrypt_new()["Plaintext"] == SECRET
-        altered(service, "UPDATE aliases SET account = '999999999999' WHERE key_id = :one", one=scene.one)
-        assert until_refused(scene.encrypt_by_alias) == "NotFoundException"
+        alter_database(service, f"UPDATE keys SET {owner} WHERE key_id = :one", one=stored_keys.one)
+        assert stored_keys.one not in {key["KeyId"] for key in stored_keys.list_keys()["Keys"]}
+        assert repeat_until_error(stored_keys.describe) == "NotFoundException"
+        assert stored_keys.decrypt_old()["Plaintext"] == stored_keys.decrypt_new()["Plaintext"] == SECRET
+        alter_database(service, "UPDATE aliases SET account = '999999999999' WHERE key_id = :one", one=stored_keys.one)
+        assert repeat_until_error(stored_keys.encrypt_by_alias) == "NotFoundException"
 
 
-def test_a_deleted_row_makes_only_its_key_unknown(service: Service, scene: StoredKeys) -> None:
-    with service_restored(service):
+def test_a_deleted_row_makes_only_its_key_unknown(service: Service, stored_keys: StoredKeys) -> None:
+    with restore_rows_afterwards(service):
         removed = [f"DELETE FROM {table} WHERE key_id = :one" for table in ("keys", "key_tokens", "key_attachments")]
-        altered(service, *removed, one=scene.one)
-        assert until_refused(scene.encrypt) == "NotFoundException"
-        assert scene.kms.decrypt(CiphertextBlob=scene.of_other)["Plaintext"] == SECRET
+        alter_database(service, *removed, one=stored_keys.one)
+        assert repeat_until_error(stored_keys.encrypt) == "NotFoundException"
+        assert stored_keys.kms.decrypt(CiphertextBlob=stored_keys.of_other)["Plaintext"] == SECRET

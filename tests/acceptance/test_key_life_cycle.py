@@ -6,7 +6,7 @@ import json
 import pytest
 
 from tests.acceptance.service import Service, call_extension_operation
-from tests.simulators.fixed_rsa_keys import private_key, public_key
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key, load_fixed_public_key
 
 pytestmark = pytest.mark.slow
 
@@ -23,10 +23,10 @@ def test_a_key_is_created_used_suspended_reinstated_and_shredded(service: Servic
     def own(operation: str, **members: str) -> dict[str, str]:
         return call_extension_operation(service.endpoint, service.environment, operation, {"KeyId": key, **members})
 
-    own("SuspendKey", PublicKey=base64.b64encode(public_key()).decode())
+    own("SuspendKey", PublicKey=base64.b64encode(load_fixed_public_key()).decode())
     with pytest.raises(kms.exceptions.DisabledException):
         kms.decrypt(CiphertextBlob=sealed)
-    own("ReinstateKey", PrivateKey=base64.b64encode(private_key()).decode())
+    own("ReinstateKey", PrivateKey=base64.b64encode(load_fixed_private_key()).decode())
     assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"the plans"
     moved = kms.re_encrypt(CiphertextBlob=sealed, DestinationKeyId=other)["CiphertextBlob"]
     assert own("ShredKey")["ShreddingStatus"] == "SHRED_PENDING"

@@ -19,9 +19,9 @@ import boto3
 import pytest
 from botocore.exceptions import CredentialRetrievalError
 
-from tests.acceptance.service import REPOSITORY, Service, keystead, running_keystead
+from tests.acceptance.service import REPOSITORY, Service, run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
-from tests.cluster.control_plane import eventually, run_background_process
+from tests.cluster.control_plane import poll_until, run_background_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("keycloak"), pytest.mark.timeout(1_800)]
 VERSION = "26.7.3"
@@ -106,7 +106,7 @@ def register_role(site: Site, folder: Path) -> None:
         ("issuer", "put", "acme", "--url", site.issuer, "--audience", "keystead", "--membership-claim", "groups"),
         ("put", "role/payments", "--trust", str(folder / "trust.json")),
     ):
-        ended = keystead("principal", *command, "--data", str(site.service.data))
+        ended = run_keystead_command("principal", *command, "--data", str(site.service.data))
         assert ended.returncode == 0, ended.stderr
 
 
@@ -126,18 +126,18 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     issuer = f"https://localhost:{port}/realms/acme"
     services = ("--identity", "--identity-port", "0", "--issuer-host", f"localhost:{port}")
     with run_background_process(folder / "keycloak.log", *start, *options, *tls):
-        eventually(lambda: is_serving(f"{issuer}/protocol/openid-connect/certs", certificate), "Keycloak")
+        poll_until(lambda: is_serving(f"{issuer}/protocol/openid-connect/certs", certificate), "Keycloak")
         with running_keystead(
             folder / "keystead", *services, environment={"SSL_CERT_FILE": str(certificate)}
         ) as service:
             started = Site(service, issuer, certificate)
             register_role(started, folder)
-            eventually(lambda: "RS256" in list_issuers(started), "the keys")
+            poll_until(lambda: "RS256" in list_issuers(started), "the keys")
             yield started
 
 
 def list_issuers(site: Site) -> str:
-    return keystead("principal", "issuer", "list", "--data", str(site.service.data)).stdout
+    return run_keystead_command("principal", "issuer", "list", "--data", str(site.service.data)).stdout
 
 
 def use_profile(site: Site, user: str, folder: Path, monkeypatch: pytest.MonkeyPatch, *options: str) -> str:
@@ -167,7 +167,10 @@ def test_someone_outside_the_group_is_denied_and_the_operator_sees_why(
 ) -> None:
     with pytest.raises(CredentialRetrievalError, match="AccessDenied"):
         use_profile(site, "outsider", tmp_path, monkeypatch)
-    assert '"claim:groups":"/sales"' in keystead("audit", "show", "--json", "--data", str(site.service.data)).stdout
+    assert (
+        '"claim:groups":"/sales"'
+        in run_keystead_command("audit", "show", "--json", "--data", str(site.service.data)).stdout
+    )
 
 
 def test_a_member_signs_in_on_another_device_although_keycloak_demands_pkce(site: Site, tmp_path: Path) -> None:

@@ -31,11 +31,11 @@ from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
-from tests.kmip_messages import attribute, identify, operation
+from tests.kmip_messages import make_attribute, make_batch_item, make_unique_identifier
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 
-SYMMETRIC_KEYS = attribute("Object Type", ObjectType.SYMMETRIC_KEY)
+SYMMETRIC_KEYS = make_attribute("Object Type", ObjectType.SYMMETRIC_KEY)
 LIBKMIP_HEADER = [ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 8_192)]
 
 
@@ -50,8 +50,8 @@ def client(files):
         yield connected
 
 
-def query(*functions):
-    return operation(
+def make_query(*functions):
+    return make_batch_item(
         Operation.QUERY, *[ttlv.build_enumeration_item(Tag.QUERY_FUNCTION, function) for function in functions]
     )
 
@@ -65,13 +65,15 @@ def test_pykmip_uses_keys_secrets_and_pairs_in_every_version(files):
 
 def test_replay_of_vsphere(client):
     client.version = V1_1
-    assert V1_1.to_item() in client.call(operation(Operation.DISCOVER_VERSIONS)).fields
-    assert client.call(query(1, 2, 3)).require(Tag.VENDOR_IDENTIFICATION).as_text() == "Keystead"
-    key = client.store(kmip.create(attribute("Cryptographic Usage Mask", 12)))
+    assert V1_1.to_item() in client.call(make_batch_item(Operation.DISCOVER_VERSIONS)).fields
+    assert client.call(make_query(1, 2, 3)).require(Tag.VENDOR_IDENTIFICATION).as_text() == "Keystead"
+    key = client.store(kmip.make_create_item(make_attribute("Cryptographic Usage Mask", 12)))
     assert client.get_attributes(key, "x-Product") == {}
     custom = {"x-Product_Version": "8.0.3", "x-Vendor": "VMware, Inc.", "x-Product": "VMware vSphere"}
     batch = [
-        operation(Operation.ADD_ATTRIBUTE, identify(key), attribute(name, value), item_id=name.encode())
+        make_batch_item(
+            Operation.ADD_ATTRIBUTE, make_unique_identifier(key), make_attribute(name, value), item_id=name.encode()
+        )
         for name, value in custom.items()
     ]
     assert [(result.reason, result.item_id.decode()) for result in client.send(*batch)] == [(None, n) for n in custom]
@@ -84,26 +86,28 @@ def test_replay_of_synology_with_a_connection_for_each_operation(files):
         with KmipClient(files, V1_2) as client:
             return client.call(item)
 
-    volume, passphrase = attribute("Name", str(uuid.uuid4())), bytes(range(72))
-    assert ttlv.build_enumeration_item(Tag.OPERATION, Operation.REGISTER) in call(query(*range(1, 7))).fields
-    assert call(operation(Operation.LOCATE, volume)).fields == ()
-    template = attribute("Cryptographic Usage Mask", 2), attribute("Operation Policy Name", "default")
-    (secret,) = call(kmip.register(kmip.PASSWORD, passphrase, *template, attribute("Name", "ab" * 64))).fields
-    assert call(operation(Operation.MODIFY_ATTRIBUTE, secret, volume)).fields == (secret, volume)
-    assert call(operation(Operation.LOCATE, volume)).fields == (secret,)
-    call(operation(Operation.ACTIVATE, secret))
-    names = call(operation(Operation.GET_ATTRIBUTE_LIST, secret)).find_all(Tag.ATTRIBUTE_NAME)
-    listed = kmip.read_attributes(call(operation(Operation.GET_ATTRIBUTES, secret, *names)))
+    volume, passphrase = make_attribute("Name", str(uuid.uuid4())), bytes(range(72))
+    assert ttlv.build_enumeration_item(Tag.OPERATION, Operation.REGISTER) in call(make_query(*range(1, 7))).fields
+    assert call(make_batch_item(Operation.LOCATE, volume)).fields == ()
+    template = make_attribute("Cryptographic Usage Mask", 2), make_attribute("Operation Policy Name", "default")
+    (secret,) = call(
+        kmip.make_register_item(kmip.PASSWORD, passphrase, *template, make_attribute("Name", "ab" * 64))
+    ).fields
+    assert call(make_batch_item(Operation.MODIFY_ATTRIBUTE, secret, volume)).fields == (secret, volume)
+    assert call(make_batch_item(Operation.LOCATE, volume)).fields == (secret,)
+    call(make_batch_item(Operation.ACTIVATE, secret))
+    names = call(make_batch_item(Operation.GET_ATTRIBUTE_LIST, secret)).find_all(Tag.ATTRIBUTE_NAME)
+    listed = kmip.read_attributes(call(make_batch_item(Operation.GET_ATTRIBUTES, secret, *names)))
     assert (listed["State"], len(listed)) == (State.ACTIVE, len(names))
-    assert call(operation(Operation.GET, secret)).fields[-1] == kmip.PASSWORD.to_item(passphrase)
-    call(kmip.revoke(secret.as_text()))
-    call(operation(Operation.DESTROY, secret))
+    assert call(make_batch_item(Operation.GET, secret)).fields[-1] == kmip.PASSWORD.to_item(passphrase)
+    call(kmip.make_revoke_item(secret.as_text()))
+    call(make_batch_item(Operation.DESTROY, secret))
 
 
 def test_replay_of_veeam(client):
-    name = attribute("Name", "backup")
+    name = make_attribute("Name", "backup")
     assert client.locate(name) == []
-    private, public = (field.as_text() for field in client.call(kmip.create_key_pair(name)).fields)
+    private, public = (field.as_text() for field in client.call(kmip.make_create_key_pair_item(name)).fields)
     for half in (private, public):
         client.apply(Operation.ACTIVATE, half)
         key_value = client.apply(Operation.GET, half).fields[-1].require(Tag.KEY_BLOCK).require(Tag.KEY_VALUE)
@@ -114,7 +118,10 @@ def test_replay_of_veeam(client):
         ttlv.build_structure_item(Tag.CRYPTOGRAPHIC_PARAMETERS, *oaep),
         ttlv.build_byte_string_item(Tag.DATA, bytes(256)),
     )
-    assert client.fail(operation(Operation.DECRYPT, identify(private), *decryption)) == Reason.FEATURE_NOT_SUPPORTED
+    assert (
+        client.call_for_result_reason(make_batch_item(Operation.DECRYPT, make_unique_identifier(private), *decryption))
+        == Reason.FEATURE_NOT_SUPPORTED
+    )
     key = serialization.load_der_private_key(client.get(private), None).public_key()
     as_x509 = client.apply(Operation.GET, public, ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, KeyFormat.X_509))
     assert [client.get(public), kmip.read_material(as_x509)] == [
@@ -123,14 +130,18 @@ def test_replay_of_veeam(client):
     ]
     assert [field.value for field in client.get_attributes(public, "Link")["Link"]] == [LinkType.PRIVATE_KEY, private]
     for half in (private, public):
-        client.call(kmip.revoke(half))
+        client.call(kmip.make_revoke_item(half))
         client.apply(Operation.DESTROY, half)
 
 
 def test_replay_of_percona_mysql_which_pages_in_version_1_0(client):
-    group = attribute("Object Group", "mysql")
+    group = make_attribute("Object Group", "mysql")
     keys = [
-        client.store(kmip.register(kmip.AES_256, bytes([number]) * 32, attribute("Name", f"INNODBKey-{number}"), group))
+        client.store(
+            kmip.make_register_item(
+                kmip.AES_256, bytes([number]) * 32, make_attribute("Name", f"INNODBKey-{number}"), group
+            )
+        )
         for number in range(18)
     ]
     client.apply(Operation.ACTIVATE, keys[17], version=V1_0)
@@ -151,78 +162,90 @@ def test_replay_of_percona_mysql_which_pages_in_version_1_0(client):
     assert client.get_attributes(keys[17], "Name")["Name"][0].as_text() == "INNODBKey-17"
     fetched = client.apply(Operation.GET, keys[17], version=V1_0, header=LIBKMIP_HEADER)
     assert fetched.fields[-1] == kmip.AES_256.to_item(bytes([17]) * 32)
-    client.call(kmip.revoke(keys[17]), version=V1_0)
+    client.call(kmip.make_revoke_item(keys[17]), version=V1_0)
     client.apply(Operation.DESTROY, keys[17], version=V1_0)
 
 
 def test_replay_of_pg_tde_which_never_activates_and_needs_unique_names(files, client):
     with KmipClient(files):
         pass
-    name = attribute("Name", "principal key")
-    key = client.store(kmip.register(kmip.AES_256, bytes(32), name))
-    assert client.fail(kmip.register(kmip.AES_256, bytes(32), name)) == Reason.INVALID_FIELD
+    name = make_attribute("Name", "principal key")
+    key = client.store(kmip.make_register_item(kmip.AES_256, bytes(32), name))
+    assert client.call_for_result_reason(kmip.make_register_item(kmip.AES_256, bytes(32), name)) == Reason.INVALID_FIELD
     client.version = V1_0
     assert client.locate(SYMMETRIC_KEYS, name) == [key]
     assert client.get(key) == bytes(32)
 
 
 def test_replay_of_rook_with_its_opaque_key(client):
-    assert client.call(operation(Operation.DISCOVER_VERSIONS, V1_4.to_item())).fields == (V1_4.to_item(),)
+    assert client.call(make_batch_item(Operation.DISCOVER_VERSIONS, V1_4.to_item())).fields == (V1_4.to_item(),)
     block = KeyBlock(ObjectType.SYMMETRIC_KEY, KeyFormat.OPAQUE, Algorithm.AES, 256)
-    key = client.store(kmip.register(block, b"p" * 44, attribute("Cryptographic Usage Mask", 0x40)))
+    key = client.store(kmip.make_register_item(block, b"p" * 44, make_attribute("Cryptographic Usage Mask", 0x40)))
     assert client.apply(Operation.GET, key).fields[-1] == block.to_item(b"p" * 44)
     client.apply(Operation.DESTROY, key)
 
 
 def test_replay_of_ceph_csi(client):
-    key, data = client.store(kmip.create()), ttlv.build_byte_string_item(Tag.DATA, b"volume passphrase")
+    key, data = client.store(kmip.make_create_item()), ttlv.build_byte_string_item(Tag.DATA, b"volume passphrase")
     algorithm = ttlv.build_enumeration_item(Tag.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES)
-    parameters = kmip.cipher_parameters(CipherMode.CBC, Padding.PKCS5, algorithm)
+    parameters = kmip.make_cipher_parameters(CipherMode.CBC, Padding.PKCS5, algorithm)
     iv = ttlv.build_byte_string_item(Tag.IV_COUNTER_NONCE, bytes(range(16)))
     encrypted = client.apply(Operation.ENCRYPT, key, parameters, data, iv).require(Tag.DATA)
-    assert client.apply(Operation.DECRYPT, key, parameters, encrypted, iv).fields == (identify(key), data)
+    assert client.apply(Operation.DECRYPT, key, parameters, encrypted, iv).fields == (make_unique_identifier(key), data)
 
 
 def test_replay_of_fortigate_with_credentials_and_a_template_in_locate(client):
-    keys = [client.store(kmip.create(attribute("Name", name))) for name in ("tunnel-1", "tunnel-2")]
+    keys = [client.store(kmip.make_create_item(make_attribute("Name", name))) for name in ("tunnel-1", "tunnel-2")]
     user = ttlv.build_structure_item(
         0x420025, ttlv.build_text_item(0x420099, "user"), ttlv.build_text_item(0x4200A1, "password")
     )
     authentication = ttlv.build_structure_item(
         0x42000C, ttlv.build_structure_item(0x420023, ttlv.build_enumeration_item(0x420024, 1), user)
     )
-    template = ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, attribute("Name", "tunnel-2"))
+    template = ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, make_attribute("Name", "tunnel-2"))
     assert client.locate(template, version=V1_0, header=[authentication]) == keys[1:]
 
 
 def test_a_disabled_key_is_located_and_described_but_not_returned(kmip_service, client):
-    name = attribute("Name", "disabled")
-    key = client.store(kmip.register(kmip.PASSWORD, b"secret", name))
+    name = make_attribute("Name", "disabled")
+    key = client.store(kmip.make_register_item(kmip.PASSWORD, b"secret", name))
     assert client.get_attributes(key)["Digest"][1].as_bytes() == sha256(b"secret")
     kmip_service.create_client().disable_key(KeyId=key)
-    wait_until(lambda: client.fail(operation(Operation.GET, identify(key))) == Reason.PERMISSION_DENIED)
+    wait_until(
+        lambda: (
+            client.call_for_result_reason(make_batch_item(Operation.GET, make_unique_identifier(key)))
+            == Reason.PERMISSION_DENIED
+        )
+    )
     assert client.locate(name) == [key]
     assert "Digest" not in client.get_attributes(key)
 
 
 def test_the_largest_value_is_stored_and_a_fifth_name_is_rejected(client):
     value = b"v" * creation.MAX_KEY_MATERIAL_BYTES
-    key = client.store(kmip.register(kmip.PASSWORD, value, *[attribute("Name", letter * 256) for letter in "abcd"]))
+    key = client.store(
+        kmip.make_register_item(kmip.PASSWORD, value, *[make_attribute("Name", letter * 256) for letter in "abcd"])
+    )
     assert client.get(key) == value
     assert (
-        client.fail(operation(Operation.ADD_ATTRIBUTE, identify(key), attribute("Name", "e"))) == Reason.INVALID_FIELD
+        client.call_for_result_reason(
+            make_batch_item(Operation.ADD_ATTRIBUTE, make_unique_identifier(key), make_attribute("Name", "e"))
+        )
+        == Reason.INVALID_FIELD
     )
     for name in ("", "e" * 257):
-        assert client.fail(kmip.create(attribute("Name", name))) == Reason.INVALID_FIELD
-        assert client.locate(attribute("Name", name)) == []
+        assert (
+            client.call_for_result_reason(kmip.make_create_item(make_attribute("Name", name))) == Reason.INVALID_FIELD
+        )
+        assert client.locate(make_attribute("Name", name)) == []
 
 
 def test_concurrent_changes_of_one_object_are_all_kept(files, client):
-    key, names = client.store(kmip.create()), [f"x-{number}" for number in range(4)]
+    key, names = client.store(kmip.make_create_item()), [f"x-{number}" for number in range(4)]
 
     def add(name):
         with KmipClient(files) as other:
-            other.apply(Operation.ADD_ATTRIBUTE, key, attribute(name, "a"))
+            other.apply(Operation.ADD_ATTRIBUTE, key, make_attribute(name, "a"))
 
     with ThreadPoolExecutor(len(names)) as threads:
         list(threads.map(add, names))

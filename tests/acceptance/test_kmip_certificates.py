@@ -11,7 +11,7 @@ from tests.acceptance.kmip_probes import (
 )
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import keystead, read_status_json
+from tests.acceptance.service import read_status_json, run_keystead_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 
@@ -25,11 +25,15 @@ def test_a_revocation_ends_an_open_connection_and_spares_the_renewed_certificate
         assert with_old.get(identifier) == with_new.get(identifier) == b"disk password"
         warnings = read_status_json(kmip_service.data)["warnings"]
         assert any(f"KMIP client {old.arn} expires in 10 days" in warning for warning in warnings)
-        assert keystead("kmip", "revoke", "renewing", "--fingerprint", old.fingerprint, *data).returncode == 0
+        assert (
+            run_keystead_command("kmip", "revoke", "renewing", "--fingerprint", old.fingerprint, *data).returncode == 0
+        )
 
         def is_refused():
             try:
-                reason = with_old.fail(kmip.operation(Operation.GET, kmip.identify(identifier)))
+                reason = with_old.call_for_result_reason(
+                    kmip.make_batch_item(Operation.GET, kmip.make_unique_identifier(identifier))
+                )
             except OSError:  # the service has closed the idle connection first
                 return True
             return reason == Reason.AUTHENTICATION_NOT_SUCCESSFUL

@@ -22,7 +22,7 @@ from tests.acceptance.kmip_probes import (
 from tests.acceptance.kmip_setup import KMIP_OPTIONS, KmipClientFiles, add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
-from tests.acceptance.service import Service, keystead, read_status_json, running_keystead
+from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
 from tests.acceptance.test_continuous_backup import wait_until_shipped
 from tests.postgresql import running_server
@@ -30,12 +30,12 @@ from tests.postgresql import running_server
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def follow_port(files: KmipClientFiles, service: Service) -> KmipClientFiles:
+def refresh_port(files: KmipClientFiles, service: Service) -> KmipClientFiles:
     return files._replace(port=load(service.data / "run" / "kmip.toml", KmipConfiguration).port)
 
 
 def run_successfully(*arguments: object) -> None:
-    result = keystead(*map(str, arguments))
+    result = run_keystead_command(*map(str, arguments))
     assert result.returncode == 0, result.stderr
 
 
@@ -53,7 +53,7 @@ def kill_everything(service: Service) -> None:
     family = [psutil.Process(service.process.pid), *psutil.Process(service.process.pid).children(recursive=True)]
     for process in family:
         process.suspend()
-    service.end()
+    service.kill_all()
 
 
 def test_acknowledged_objects_survive_kill_9_and_a_restore(tmp_path):
@@ -61,7 +61,7 @@ def test_acknowledged_objects_survive_kill_9_and_a_restore(tmp_path):
     data, files = tmp_path / "data", None
     for _ in range(3):
         with running_keystead(data, *KMIP_OPTIONS) as service, ThreadPoolExecutor(3) as pool:
-            files = follow_port(files or add_client(service, "nas", tmp_path / "nas"), service)
+            files = refresh_port(files or add_client(service, "nas", tmp_path / "nas"), service)
             enough = threading.Event()
             writers = [pool.submit(register_until_killed, files, acknowledged, enough) for _ in range(3)]
             assert enough.wait(120)
@@ -69,13 +69,13 @@ def test_acknowledged_objects_survive_kill_9_and_a_restore(tmp_path):
             for writer in writers:
                 writer.result()
     with running_keystead(data, *KMIP_OPTIONS) as service:
-        stored = read_all_objects(follow_port(files, service))
+        stored = read_all_objects(refresh_port(files, service))
         assert acknowledged.items() <= stored.items()
         assert read_status_json(data)["keys"] == len(stored), "no key is left without its object"
         run_successfully("backup", "--data", data, "--to", tmp_path / "backup", "--with-root-slots")
     run_successfully("restore", tmp_path / "backup", "--data", tmp_path / "restored")
     with running_keystead(tmp_path / "restored", *KMIP_OPTIONS) as service:
-        assert read_all_objects(follow_port(files, service)) == stored, "with the same client.pem and ca.pem"
+        assert read_all_objects(refresh_port(files, service)) == stored, "with the same client.pem and ca.pem"
 
 
 def test_a_continuous_backup_restores_a_client_and_an_object_from_after_the_full_backup(tmp_path):
@@ -90,7 +90,7 @@ def test_a_continuous_backup_restores_a_client_and_an_object_from_after_the_full
         kill_everything(service)
     run_successfully("restore", backup, "--changes-from", changes, "--data", tmp_path / "restored")
     with running_keystead(tmp_path / "restored", *KMIP_OPTIONS) as service:
-        assert read_all_objects(follow_port(files, service)) == objects
+        assert read_all_objects(refresh_port(files, service)) == objects
 
 
 def test_an_existing_domain_admits_the_service_with_the_printed_request(tmp_path):
@@ -122,16 +122,16 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         for host in hosts:
             stack.callback(host.kill)
         key, invitation = str(folder / "operator_key"), str(folder / "invitation.json")
-        database = ("--database", server.url(server.new_database()))
+        database = ("--database", server.format_url(server.create_database()))
         named = ("--name", "host-a", "--address", first.address)
-        first.make("init", "--operator-key", key, *named, *database, *options[first])
+        first.provision("init", "--operator-key", key, *named, *database, *options[first])
         first.start()
         on_first = add_client_on_host(first, "nas", folder / "nas")
         objects = retry_until_success(lambda: store_secret(on_first))
 
         run_json_command("host", "invite", invitation, "--root", str(first.root))
         named = ("--name", "host-b", "--address", second.address, "--modules", "1")
-        joined = second.make("join", invitation, *named, *options[second])
+        joined = second.provision("join", invitation, *named, *options[second])
         second.start()
         run_successfully(
             "domain", "request", "--data", first.state, "--sign-with", key, "add-host", joined["application"]
@@ -163,6 +163,6 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         second.kill()
 
         run_successfully("restore", folder / "backup", "--data", restored.state / "incoming")
-        restored.make("init", "--operator-key", key, "--name", "host-a", *options[restored])
+        restored.provision("init", "--operator-key", key, "--name", "host-a", *options[restored])
         restored.start()
         assert retry_until_success(lambda: read_all_objects(on_first._replace(port=ports[restored]))) == backed_up

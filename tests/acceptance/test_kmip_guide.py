@@ -10,7 +10,12 @@ from tests.acceptance.kmip_probes import (
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
-from tests.acceptance.test_documents import follow, read_declared_options, steps, typed
+from tests.acceptance.test_documents import (
+    read_declared_options,
+    read_transcript_steps,
+    run_in_one_shell,
+    run_transcript,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 PAGE = "docs/how-to/kmip.md"
@@ -20,7 +25,7 @@ def test_the_guide_gives_ceph_a_named_key(kmip_service, tmp_path):
     assert read_declared_options(PAGE) == ("--kmip",), "as the fixture was started"
     (tmp_path / ".venv").symlink_to(REPOSITORY / ".venv")
     (tmp_path / "keystead-data").symlink_to(kmip_service.data)
-    follow(steps(PAGE), tmp_path)
+    run_transcript(read_transcript_steps(PAGE), tmp_path)
     nas = add_client(kmip_service, "nas", tmp_path / "again", "--certificate", str(tmp_path / "nas.pem"))
     nas = nas._replace(certificate=tmp_path / "nas.pem", key=tmp_path / "nas.key")
     old, new = (
@@ -33,5 +38,5 @@ def test_the_guide_gives_ceph_a_named_key(kmip_service, tmp_path):
         assert locate_by_name(other, "photos") == []
     wait_until(lambda: is_rejected(old))
     for client, problem in (("ceph", "already"), ("cpeh", "there is no KMIP client")):
-        failed = typed([f"keystead kmip create-key {client} photos 2>&1 || true"], tmp_path)
+        failed = run_in_one_shell([f"keystead kmip create-key {client} photos 2>&1 || true"], tmp_path)
         assert problem in " ".join(failed[0])

@@ -33,20 +33,20 @@ CHANGES_PER_SECOND = 5
 POLL_INTERVAL_SECONDS = 0.5
 
 
-def name(text):
-    return kmip.attribute("Name", text)
+def make_name_attribute(text):
+    return kmip.make_attribute("Name", text)
 
 
 def get_failure(client, key):
     """Return the Result Reason of a Get; None if it succeeds."""
-    return client.fail(kmip.operation(Operation.GET, kmip.identify(key)))
+    return client.call_for_result_reason(kmip.make_batch_item(Operation.GET, kmip.make_unique_identifier(key)))
 
 
 def call_extension(service, operation, **members):
     return call_extension_operation(service.endpoint, service.environment, operation, members)
 
 
-def follow_port(files, service):
+def refresh_port(files, service):
     return files._replace(port=load(service.data / "run" / "kmip.toml", KmipConfiguration).port)
 
 
@@ -57,7 +57,7 @@ def installation(request, tmp_path_factory):
         options = [*KMIP_OPTIONS, "--events", "--request-quota", f"KmipChanges={CHANGES_PER_SECOND}"]
         if request.param == "postgresql":
             server = stack.enter_context(running_server())
-            options += ["--database", server.url(server.new_database())]
+            options += ["--database", server.format_url(server.create_database())]
         yield stack.enter_context(running_keystead(tmp_path_factory.mktemp("objects") / "data", *options))
 
 
@@ -71,7 +71,7 @@ def files(installation, tmp_path_factory):
 def can_connect(files):
     try:
         with KmipClient(files) as client:
-            client.locate(name("anything"))
+            client.locate(make_name_attribute("anything"))
     except OSError:
         return False
     return True
@@ -85,9 +85,15 @@ def client(files):
 
 def test_an_ordinary_key_is_invisible_and_an_objects_key_serves_nothing_else(installation, client):
     kms = installation.create_client()
-    ordinary, key = kms.create_key()["KeyMetadata"]["KeyId"], client.store(kmip.create(name("only-kmip")))
+    ordinary, key = (
+        kms.create_key()["KeyMetadata"]["KeyId"],
+        client.store(kmip.make_create_item(make_name_attribute("only-kmip"))),
+    )
     for operation in (Operation.GET, Operation.GET_ATTRIBUTES, Operation.ACTIVATE, Operation.DESTROY):
-        assert client.fail(kmip.operation(operation, kmip.identify(ordinary))) == Reason.ITEM_NOT_FOUND
+        assert (
+            client.call_for_result_reason(kmip.make_batch_item(operation, kmip.make_unique_identifier(ordinary)))
+            == Reason.ITEM_NOT_FOUND
+        )
     assert ordinary not in client.locate()
     assert key in client.locate()
     assert kms.describe_key(KeyId=ordinary)["KeyMetadata"]["Enabled"]
@@ -96,7 +102,7 @@ def test_an_ordinary_key_is_invisible_and_an_objects_key_serves_nothing_else(ins
 
 
 def test_the_very_next_get_obeys_the_keys_state_and_policy_and_is_an_event(installation, client):
-    kms, key = installation.create_client(), client.store(kmip.create())
+    kms, key = installation.create_client(), client.store(kmip.make_create_item())
     value = client.get(key)
     kms.disable_key(KeyId=key)
     assert get_failure(client, key) == Reason.PERMISSION_DENIED
@@ -118,44 +124,46 @@ def test_the_very_next_get_obeys_the_keys_state_and_policy_and_is_an_event(insta
 
 
 def test_destroy_is_undone_once_the_name_is_free(installation, client):
-    kms, key = installation.create_client(), client.store(kmip.create(name("undone")))
+    kms, key = installation.create_client(), client.store(kmip.make_create_item(make_name_attribute("undone")))
     value = client.get(key)
     client.apply(Operation.DESTROY, key)
     assert get_failure(client, key) == Reason.ITEM_NOT_FOUND
-    successor = client.store(kmip.create(name("undone")))
+    successor = client.store(kmip.make_create_item(make_name_attribute("undone")))
     assert get_outcome(kms.cancel_key_deletion, KeyId=key) == "AlreadyExistsException"
     client.apply(Operation.DESTROY, successor)
     kms.cancel_key_deletion(KeyId=key)
     kms.enable_key(KeyId=key)
-    assert (client.locate(name("undone")), client.get(key)) == ([key], value)
+    assert (client.locate(make_name_attribute("undone")), client.get(key)) == ([key], value)
 
 
 def test_a_burst_over_the_quota_succeeds(installation, client):
     configured = load(installation.data / "run" / "kmip.toml", KmipConfiguration).request_quotas
     assert configured["KmipChanges"] == CHANGES_PER_SECOND
-    results = client.send(*[kmip.create(item_id=bytes([number])) for number in range(3 * CHANGES_PER_SECOND)])
+    results = client.send(*[kmip.make_create_item(item_id=bytes([number])) for number in range(3 * CHANGES_PER_SECOND)])
     assert [result.reason for result in results] == [None] * 3 * CHANGES_PER_SECOND
 
 
 def test_a_domain_key_rotation_carries_objects_along_and_completes_a_shredding(installation, client):
     operator, kms = DomainOperator(installation), installation.create_client()
-    kept, shredded = (client.store(kmip.create(name(text))) for text in ("kept", "shredded"))
+    kept, shredded = (client.store(kmip.make_create_item(make_name_attribute(text))) for text in ("kept", "shredded"))
     value = client.get(kept)
     kms.put_key_policy(KeyId=shredded, Policy=SHREDDABLE_POLICY)
     call_extension(installation, "ShredKey", KeyId=shredded)
     assert get_failure(client, shredded) == Reason.ITEM_NOT_FOUND
-    assert client.locate(name("shredded")) == []
-    operator.keep_retired_for(0)
-    operator.order(RotationAction.BEGIN)
-    while operator.status().stage != "retired":  # takes over a minute, which is longer than wait_for_stage allows
+    assert client.locate(make_name_attribute("shredded")) == []
+    operator.set_min_retirement_time(0)
+    operator.send_command(RotationAction.BEGIN)
+    while (
+        operator.read_rotation_status().stage != "retired"
+    ):  # takes over a minute, which is longer than wait_for_stage allows
         assert client.get(kept) == value
         time.sleep(POLL_INTERVAL_SECONDS)
-    (old,) = operator.status().old
-    operator.order(RotationAction.WAIVE_BACKUP)
+    (old,) = operator.read_rotation_status().old
+    operator.send_command(RotationAction.WAIVE_BACKUP)
     assert count_records_under(installation.data, old) == 1, "the key token of the shredded key"
     operator.drop(old)
     wait_until(lambda: get_failure(client, kept) is None)
-    assert (client.locate(name("kept")), client.get(kept)) == ([kept], value)
+    assert (client.locate(make_name_attribute("kept")), client.get(kept)) == ([kept], value)
     status = call_extension(installation, "DescribeShredding", KeyId=shredded)["ShreddingStatus"]
     assert status == "SHRED_COMPLETE"
 
@@ -167,23 +175,23 @@ def test_the_journal_brings_back_objects_that_the_database_has_lost(tmp_path):
         files = add_client(service, "nas", tmp_path / "nas")
         wait_until(lambda: can_connect(files))
         with KmipClient(files) as client:
-            destroyed = client.store(kmip.create(name("volume")))
+            destroyed = client.store(kmip.make_create_item(make_name_attribute("volume")))
             with closing(sqlite3.connect(database)) as live, closing(sqlite3.connect(tmp_path / "snapshot")) as copy:
                 live.backup(copy)
             client.apply(Operation.DESTROY, destroyed)
-            successor = client.store(kmip.create(name("volume")))
-            pair = kmip.read_identifiers(client.call(kmip.create_key_pair()))
+            successor = client.store(kmip.make_create_item(make_name_attribute("volume")))
+            pair = kmip.read_identifiers(client.call(kmip.make_create_key_pair_item()))
             value = client.get(successor)
         wait_for_evidence(data)
     for file in data.glob("repository.sqlite*"):
         file.unlink()
     shutil.copy(tmp_path / "snapshot", database)
 
-    with running_keystead(data, *KMIP_OPTIONS) as service, KmipClient(follow_port(files, service)) as client:
+    with running_keystead(data, *KMIP_OPTIONS) as service, KmipClient(refresh_port(files, service)) as client:
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
         assert get_failure(client, destroyed) == Reason.GENERAL_FAILURE
         assert run_command(data, "recover")["remaining"] == 0
-        assert (client.locate(name("volume")), client.get(successor)) == ([successor], value)
+        assert (client.locate(make_name_attribute("volume")), client.get(successor)) == ([successor], value)
         assert len(client.locate()) == 3
         assert set(pair) <= set(client.locate())
         assert get_failure(client, destroyed) == Reason.ITEM_NOT_FOUND

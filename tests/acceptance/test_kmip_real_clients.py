@@ -15,7 +15,7 @@ from tests.acceptance import oasis_cases, radosgw
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY, keystead
+from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.acceptance.service_processes import find_free_port
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.cluster.control_plane import run_background_process
@@ -27,8 +27,8 @@ EXCLUDED_CASES = {
     "CS-BC-M-GCM-3": "encryption in several parts",
     **dict.fromkeys(("SKFF-M-4", "SKFF-M-8", "SKFF-M-12"), "Triple DES"),
 }
-WITH_TEMPLATES = dict.fromkeys(("SASED-M-2", "SASED-M-3"), "templates")
-EXCLUDED_BY_VERSION = {"1.0": WITH_TEMPLATES, "1.3": WITH_TEMPLATES | {"CS-BC-M-6": "expects a wrong ciphertext"}}
+TEMPLATE_CASES = dict.fromkeys(("SASED-M-2", "SASED-M-3"), "templates")
+EXCLUDED_BY_VERSION = {"1.0": TEMPLATE_CASES, "1.3": TEMPLATE_CASES | {"CS-BC-M-6": "expects a wrong ciphertext"}}
 CASE_COUNTS = {"1.0": 19, "1.1": 15, "1.2": 13, "1.3": 31, "1.4": 36}
 
 
@@ -45,7 +45,7 @@ def list_expected_differences(version):
 
 
 def create_named_key(service, client, name):
-    ended = keystead("kmip", "create-key", client, name, "--data", str(service.data), "--json")
+    ended = run_keystead_command("kmip", "create-key", client, name, "--data", str(service.data), "--json")
     assert ended.returncode == 0, ended.stderr
     return json.loads(ended.stdout)["key_id"]
 

@@ -9,12 +9,18 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.acceptance.probes import get_outcome, wait_until
-from tests.acceptance.service import keystead, only_sqlite, query_repository, read_status_json, running_keystead
+from tests.acceptance.service import (
+    only_sqlite,
+    query_repository,
+    read_status_json,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.postgresql import running_server
 
 pytestmark = pytest.mark.slow
 NO_RETRIES = {"retries": {"total_max_attempts": 1}}
-INTERNAL = "KMSInternalException"
+INTERNAL_ERROR_CODE = "KMSInternalException"
 
 
 def wait_for_evidence(data):
@@ -32,7 +38,7 @@ def wait_for_evidence(data):
 
 
 def run_command(data, *words):
-    result = keystead("repository", *words, "--json", "--data", str(data))
+    result = run_keystead_command("repository", *words, "--json", "--data", str(data))
     assert result.returncode == 0, result.stderr
     return json.loads(result.stdout)
 
@@ -43,8 +49,8 @@ def create_key(kms):
 
 def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_recovered(tmp_path):
     data = tmp_path / "data"
-    with running_server() as primary, primary.standby() as standby:
-        url = f"{primary.url(primary.new_database())},{standby.directory}"
+    with running_server() as primary, primary.run_standby() as standby:
+        url = f"{primary.format_url(primary.create_database())},{standby.directory}"
         with running_keystead(data, "--database", url) as service:
             kms = service.create_client(**NO_RETRIES)
             granted, untouched = create_key(kms), create_key(kms)
@@ -65,11 +71,11 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
 
             wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
             assert run_command(data, "losses")["keys"] == sorted([granted["KeyId"], created["KeyId"]])
-            result = keystead("status", "--data", str(data))
+            result = run_keystead_command("status", "--data", str(data))
             assert result.returncode != 0
             assert "gone back in time" in result.stdout
             assert "keystead repository recover" in result.stdout
-            wait_until(lambda: "changes_lost" in service.logs())
+            wait_until(lambda: "changes_lost" in service.read_logs())
             wait_until(lambda: get_outcome(kms.encrypt, KeyId=untouched["KeyId"], Plaintext=b"x") == "served")
             with pytest.raises(ClientError, match="lost changes to it"):
                 kms.encrypt(KeyId=granted["KeyId"], Plaintext=b"x")
@@ -95,7 +101,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
             live.backup(snapshot)
         kms.disable_key(KeyId=key)
         request = ("domain", "request", "--data", str(data), "--sign-with", str(data / "operator" / "operator_key"))
-        assert keystead(*request, "add-domain-key").returncode == 0
+        assert run_keystead_command(*request, "add-domain-key").returncode == 0
         wait_for_evidence(data)
     for file in data.glob("repository.sqlite*"):
         file.unlink()
@@ -104,29 +110,29 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
     with running_keystead(data) as service:
         kms = service.create_client(**NO_RETRIES)
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
-        assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL
-        assert "has lost changes" in keystead(*request, "add-domain-key").stderr
-        unconfirmed = keystead("repository", "accept-loss", "--data", str(data))
+        assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL_ERROR_CODE
+        assert "has lost changes" in run_keystead_command(*request, "add-domain-key").stderr
+        unconfirmed = run_keystead_command("repository", "accept-loss", "--data", str(data))
         assert unconfirmed.returncode != 0
         assert key in unconfirmed.stdout
         assert not read_status_json(data)["healthy"]
 
         assert run_command(data, "accept-loss", "--yes")["accepted"]["keys"] == [key]
-        wait_until(lambda: "journal_copy_superseded" in service.logs())
+        wait_until(lambda: "journal_copy_superseded" in service.read_logs())
         assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == "served"
         create_key(kms)
         assert read_status_json(data)["healthy"]
 
         (superseded,) = data.glob("coordinator/journal/*.superseded")
-        conflicting = keystead("repository", "recover", "--from", str(superseded), "--data", str(data))
+        conflicting = run_keystead_command("repository", "recover", "--from", str(superseded), "--data", str(data))
         assert "1 of the changes cannot be recovered" in conflicting.stderr  # the key has recorded a use since
 
 
 def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
     """A commit that waits in vain for the standby is visible on the primary after a restart."""
     data = tmp_path / "data"
-    with running_server() as primary, primary.standby() as standby:
-        url = f"{primary.url(primary.new_database())},{standby.directory}"
+    with running_server() as primary, primary.run_standby() as standby:
+        url = f"{primary.format_url(primary.create_database())},{standby.directory}"
         primary.query("ALTER SYSTEM SET synchronous_standby_names = 'standby'")
         primary.query("SELECT pg_reload_conf()")
         with running_keystead(data, "--database", url) as service:
@@ -167,8 +173,8 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
 def test_nothing_is_encrypted_under_a_rotation_that_a_failover_can_discard(tmp_path, ending):
     """After a restart, a server shows a rotation that its standby never received, both as primary and as standby."""
     data = tmp_path / "data"
-    with running_server() as primary, primary.standby() as standby:
-        url = f"{primary.url(primary.new_database())},{standby.directory}"
+    with running_server() as primary, primary.run_standby() as standby:
+        url = f"{primary.format_url(primary.create_database())},{standby.directory}"
         primary.query("ALTER SYSTEM SET synchronous_standby_names = 'standby'")
         primary.query("SELECT pg_reload_conf()")
         with running_keystead(data, "--database", url) as service:
@@ -221,13 +227,13 @@ def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_coun
         kms = service.create_client()
         create_key(kms)
         wait_for_evidence(data)
-        assert keystead("backup", "--data", str(data), "--to", backup, "--with-root-slots").returncode == 0
+        assert run_keystead_command("backup", "--data", str(data), "--to", backup, "--with-root-slots").returncode == 0
         create_key(kms)
         wait_for_evidence(data)
-    assert keystead("restore", backup, "--data", str(restored)).returncode == 0
+    assert run_keystead_command("restore", backup, "--data", str(restored)).returncode == 0
     assert not (restored / "coordinator" / "journal").exists()
     shutil.copytree(data / "coordinator" / "journal", restored / "coordinator" / "journal")
     with running_keystead(restored) as service:
-        wait_until(lambda: "journal_copy_superseded" in service.logs())
+        wait_until(lambda: "journal_copy_superseded" in service.read_logs())
         create_key(service.create_client())
         assert run_command(restored, "losses")["changes"] == 0

@@ -15,7 +15,7 @@ import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
-from tests.acceptance.service import keystead, read_status_json
+from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -30,16 +30,16 @@ class ThreeHosts:
             stack.callback(host.kill)
         self.key, invitation = str(folder / "operator_key"), str(folder / "invitation.json")
         named = ("--name", "host-a", "--address", first.address, "--identity")
-        self.report = first.make("init", "--operator-key", self.key, *named, "--database", database)
+        self.report = first.provision("init", "--operator-key", self.key, *named, "--database", database)
         first.start()
-        retry_until_success(first.client(self.report).list_keys)
+        retry_until_success(first.create_client(self.report).list_keys)
         run_json_command("host", "invite", invitation, "--root", str(first.root))
         for host in others:
             named = ("--name", f"host-{host.root.name}", "--address", host.address, "--identity", "--modules", "1")
-            joined = host.make("join", invitation, *named)
+            joined = host.provision("join", invitation, *named)
             host.start()
             request = ("domain", "request", "--data", str(first.state), "--sign-with", self.key)
-            assert_succeeded(keystead(*request, "add-host", joined["application"]))
+            assert_succeeded(run_keystead_command(*request, "add-host", joined["application"]))
             retry_until_success((host.root / "run" / "authentication" / "socket").stat)
 
     def sign(self, printed: str) -> list[str]:
@@ -64,12 +64,12 @@ def wait_for_step(host: ProductionHost, words: str) -> str:
 @pytest.fixture
 def domain() -> Iterator[ThreeHosts]:
     with TemporaryDirectory() as folder, running_server() as server, ExitStack() as stack:
-        yield ThreeHosts(Path(folder), server.url(), stack)
+        yield ThreeHosts(Path(folder), server.format_url(), stack)
 
 
 def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
     first, second, left = domain.hosts
-    client: Any = left.client(domain.report)
+    client: Any = left.create_client(domain.report)
     key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     first.kill()
@@ -80,9 +80,9 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
     )
 
     # A request that forgets a lost host is not installed, where it would block all others.
-    written = keystead(*request, "--output", str(left.root / "request"), "remove-host", "--lost", "host-a")
+    written = run_keystead_command(*request, "--output", str(left.root / "request"), "remove-host", "--lost", "host-a")
     assert "remove-host --lost host-a host-b\n" in written.stderr
-    refused = keystead(*request, "--sign-with", domain.key, "remove-host", "--lost", "host-a")
+    refused = run_keystead_command(*request, "--sign-with", domain.key, "remove-host", "--lost", "host-a")
     assert "these modules are unreachable: host-b-module-1" in refused.stderr
     assert read_status_json(left.state)["domain"]["installing"] is None
 
@@ -94,13 +94,13 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
         finally:
             process.kill()
     assert abandoning.count("--lost") == 3
-    assert_succeeded(keystead(*domain.sign(abandoning)))
+    assert_succeeded(run_keystead_command(*domain.sign(abandoning)))
     wait_until(lambda: read_status_json(left.state)["domain"]["installing"] is None)
 
     removing = wait_for_step(left, "remove-host --lost host-a host-b")
     assert domain.sign(removing) == domain.sign(refused.stderr)
-    assert_succeeded(keystead(*domain.sign(removing)))
-    state = json.loads(keystead("domain", "show", "--data", str(left.state), "--json").stdout)["state"]
+    assert_succeeded(run_keystead_command(*domain.sign(removing)))
+    state = json.loads(run_keystead_command("domain", "show", "--data", str(left.state), "--json").stdout)["state"]
     names = {line.split()[0] for line in (*state["members"], *state["operators"])}
     assert {name for name in names if not name.startswith("host-c")} == {"operator"}
     wait_until(lambda: not read_status_json(left.state)["problems"])

@@ -20,15 +20,15 @@ from tests.acceptance.downtime import wait_for_service_process
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (
     Service,
-    keystead,
     lose_repository,
     modify_repository,
     only_sqlite,
     query_repository,
+    run_keystead_command,
     running_keystead,
 )
 from tests.acceptance.service_processes import running_services
-from tests.acceptance.test_backup import opened, sealed
+from tests.acceptance.test_backup import create_key_and_ciphertext, decrypt
 
 pytestmark = pytest.mark.slow
 
@@ -41,7 +41,7 @@ def delete_tokens_after(service: Service, version: int) -> None:
         for table in ("domain_promises", "domain_installations", "domain_abandonments", "domain_releases")
     ]
     statements = (*about_tokens, "DELETE FROM domain_tokens WHERE version > ?")
-    coordinator = service.role("coordinator")
+    coordinator = service.find_process("coordinator")
     modify_repository(service.data, *((statement, (version,)) for statement in statements))
     with suppress(psutil.NoSuchProcess):  # it has noticed the loss, and ended by itself
         coordinator.kill()
@@ -51,8 +51,8 @@ def delete_tokens_after(service: Service, version: int) -> None:
 def change(service: Service, *words: str) -> None:
     """Sign and install a change."""
     key = str(service.data / "operator" / "operator_key")
-    ended = keystead("domain", "request", "--data", str(service.data), "--sign-with", key, *words)
-    assert ended.returncode == 0, (ended.stderr, service.logs())
+    ended = run_keystead_command("domain", "request", "--data", str(service.data), "--sign-with", key, *words)
+    assert ended.returncode == 0, (ended.stderr, service.read_logs())
 
 
 @pytest.mark.timeout(300)
@@ -60,32 +60,38 @@ def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> Non
     """All tokens are deleted, then some, then the whole database."""
     data = tmp_path / "data"
     with running_keystead(data) as service:
-        _, ciphertext = sealed(service)
+        _, ciphertext = create_key_and_ciphertext(service)
         change(service, "add-domain-key")
         delete_tokens_after(service, 0)
         change(service, "add-domain-key")
         delete_tokens_after(service, 1)
         operator = str(data / "operator" / "operator_key")
-        shown = keystead("module", "add", "--data", str(data)).stderr.split("its fingerprint is ")[1].splitlines()[0]
-        added = keystead("module", "add", "--data", str(data), "--sign-with", operator, "--fingerprint", shown)
-        assert added.returncode == 0, (added.stderr, service.logs())
+        shown = (
+            run_keystead_command("module", "add", "--data", str(data))
+            .stderr.split("its fingerprint is ")[1]
+            .splitlines()[0]
+        )
+        added = run_keystead_command(
+            "module", "add", "--data", str(data), "--sign-with", operator, "--fingerprint", shown
+        )
+        assert added.returncode == 0, (added.stderr, service.read_logs())
         assert (
             DomainOperator(service).state.version == 4
         )  # and the new module installed every version since the genesis
-        assert opened(service, ciphertext) == b"before the loss"
+        assert decrypt(service, ciphertext) == b"before the loss"
     lose_repository(data)
     with running_keystead(data) as service:
         assert service.create_client().list_keys()["Keys"] == []
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
-        assert keystead("repository", "recover", "--data", str(data)).returncode == 0
-        assert opened(service, ciphertext) == b"before the loss"
-        _, ciphertext = sealed(service)
-        assert opened(service, ciphertext) == b"before the loss"
+        assert run_keystead_command("repository", "recover", "--data", str(data)).returncode == 0
+        assert decrypt(service, ciphertext) == b"before the loss"
+        _, ciphertext = create_key_and_ciphertext(service)
+        assert decrypt(service, ciphertext) == b"before the loss"
 
 
 @only_sqlite("the database is restored by copying its file")
 @pytest.mark.timeout(300)
-def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_path: Path) -> None:
+def test_the_domain_key_needed_by_a_database_from_before_a_rotation_is_reported(tmp_path: Path) -> None:
     """Its keys cannot be used until the operator reinstates that one, as status and health say."""
     with running_services(tmp_path / "data", rotation_settle=0) as roles:
         operator, key = DomainOperator(roles), roles.create_client().create_key()["KeyMetadata"]["KeyId"]
@@ -93,9 +99,9 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
         database = roles.data / SQLITE_FILE
         with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(tmp_path / "copy")) as copy:
             source.backup(copy)
-        operator.order(RotationAction.BEGIN)
+        operator.send_command(RotationAction.BEGIN)
         operator.wait_for_stage("retired")
-        (old,) = operator.status().old
+        (old,) = operator.read_rotation_status().old
 
         for role in ("cryptography", "coordinator"):
             roles.kill(role)
@@ -109,7 +115,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
         with pytest.raises(ClientError):
             roles.create_client(retries={"total_max_attempts": 1}).decrypt(CiphertextBlob=ciphertext)
         advice = f"keystead domain request reinstate-domain-key {old.hex()[:16]}, then keystead rotation begin"
-        assert advice in keystead("status", "--data", str(roles.data)).stdout
+        assert advice in run_keystead_command("status", "--data", str(roles.data)).stdout
         health = subprocess.run(
             [sys.executable, "-m", "keystead", "health", "--config", "run/coordinator.toml"],
             cwd=roles.data,
@@ -127,10 +133,10 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
             "--sign-with",
             str(roles.data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)),
         )
-        assert keystead(*request, "reinstate-domain-key", old.hex()[:16]).returncode == 0
+        assert run_keystead_command(*request, "reinstate-domain-key", old.hex()[:16]).returncode == 0
         assert roles.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"old"
-        assert advice not in keystead("status", "--data", str(roles.data)).stdout
-        assert keystead("rotation", "begin", "--data", str(roles.data)).returncode == 0
+        assert advice not in run_keystead_command("status", "--data", str(roles.data)).stdout
+        assert run_keystead_command("rotation", "begin", "--data", str(roles.data)).returncode == 0
         operator.wait_for_stage("retired")
         patient = roles.create_client(
             retries={"total_max_attempts": 10}

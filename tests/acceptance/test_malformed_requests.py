@@ -16,29 +16,29 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from tests.acceptance.service import Service
-from tests.unit.transport.http.test_parsing import CODES, REFUSED
+from tests.unit.transport.http.test_parsing import CODES, REJECTED_REQUESTS
 
 pytestmark = pytest.mark.slow
 
-ROLES = ("module-1", "module-2", "coordinator", "cryptography", "authentication", "supervise")
-UNCHANGED: Final[Mapping[str, str | None]] = MappingProxyType({})
-GROWTH = 48 * 1024 * 1024
+SERVICE_NAMES = ("module-1", "module-2", "coordinator", "cryptography", "authentication", "supervise")
+NO_HEADER_CHANGES: Final[Mapping[str, str | None]] = MappingProxyType({})
+MAX_MEMORY_GROWTH_BYTES = 48 * 1024 * 1024
 """Bytes by which a process may grow over thousands of hostile requests."""
 
 
 @pytest.fixture(autouse=True)
-def _unharmed(service: Service) -> Iterator[None]:
+def _process_survival_check(service: Service) -> Iterator[None]:
     """Assert after each test that the same processes still serve."""
-    before = {name: service.role(name).pid for name in ROLES}
+    before = {name: service.find_process(name).pid for name in SERVICE_NAMES}
     yield
-    assert {name: service.role(name).pid for name in ROLES} == before, service.logs()
+    assert {name: service.find_process(name).pid for name in SERVICE_NAMES} == before, service.read_logs()
     assert service.create_client().list_keys()["ResponseMetadata"]["HTTPStatusCode"] == 200
 
 
 def exchange(service: Service, sent: bytes, timeout: float = 30.0) -> bytes:
     """Send the bytes and return the answer until the service closes the connection."""
     received = bytearray()
-    with socket.create_connection(("127.0.0.1", port_of(service)), timeout) as connection:
+    with socket.create_connection(("127.0.0.1", get_port(service)), timeout) as connection:
         try:
             connection.sendall(sent)
             while piece := connection.recv(65536):
@@ -48,22 +48,22 @@ def exchange(service: Service, sent: bytes, timeout: float = 30.0) -> bytes:
     return bytes(received)
 
 
-def port_of(service: Service) -> int:
+def get_port(service: Service) -> int:
     """Return the service's port."""
     return int(service.endpoint.rpartition(":")[2])
 
 
-@pytest.mark.parametrize("name", REFUSED)
+@pytest.mark.parametrize("name", REJECTED_REQUESTS)
 def test_malformed_http_gets_one_refusal(service: Service, name: str) -> None:
     """As listed in the table of malformed HTTP; then the connection is closed."""
-    sent, status = REFUSED[name]
+    sent, status = REJECTED_REQUESTS[name]
     answer = exchange(service, sent)
     assert answer.startswith(b"HTTP/1.1 %d " % status)
     assert CODES[status] in answer
     assert answer.count(b"HTTP/1.1") == 1
 
 
-SLOW = {
+INCOMPLETE_REQUESTS = {
     "nothing is sent": (b"", b""),
     "half a header": (b"POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-", b"HTTP/1.1 408 "),
     "half a body": (b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nhalf", b"HTTP/1.1 408 "),
@@ -72,13 +72,13 @@ SLOW = {
 
 def test_an_incomplete_request_times_out(service: Service) -> None:
     """With an answer, whether the client sends nothing, half a header or half a body."""
-    with ThreadPoolExecutor(len(SLOW)) as pool:
-        answers = list(pool.map(lambda case: exchange(service, case[0], 60.0), SLOW.values()))
-    assert [answer[:13] for answer in answers] == [expected for _, expected in SLOW.values()]
+    with ThreadPoolExecutor(len(INCOMPLETE_REQUESTS)) as pool:
+        answers = list(pool.map(lambda case: exchange(service, case[0], 60.0), INCOMPLETE_REQUESTS.values()))
+    assert [answer[:13] for answer in answers] == [expected for _, expected in INCOMPLETE_REQUESTS.values()]
 
 
 def test_hundreds_of_incomplete_requests_do_not_block_others(service: Service) -> None:
-    held = [socket.create_connection(("127.0.0.1", port_of(service))) for _ in range(300)]
+    held = [socket.create_connection(("127.0.0.1", get_port(service))) for _ in range(300)]
     try:
         for connection in held:
             connection.sendall(b"POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-")
@@ -91,7 +91,7 @@ def test_hundreds_of_incomplete_requests_do_not_block_others(service: Service) -
             connection.close()
 
 
-def signed(service: Service, target: str, body: bytes, **headers: str) -> AWSRequest:
+def make_signed_request(service: Service, target: str, body: bytes, **headers: str) -> AWSRequest:
     """Return a correctly signed request with any body."""
     environment = service.environment
     request = AWSRequest(
@@ -105,17 +105,19 @@ def signed(service: Service, target: str, body: bytes, **headers: str) -> AWSReq
     return request
 
 
-def http(service: Service, request: AWSRequest, changed: Mapping[str, str | None] = UNCHANGED) -> bytes:
+def encode_http_request(
+    service: Service, request: AWSRequest, changed: Mapping[str, str | None] = NO_HEADER_CHANGES
+) -> bytes:
     """Return a request as bytes, with some headers changed or removed after signing."""
     body: bytes = request.data or b""
     headers: dict[str, str | None] = {name.lower(): value for name, value in request.headers.items()}
-    headers |= {"host": f"127.0.0.1:{port_of(service)}", "content-length": str(len(body)), "connection": "close"}
+    headers |= {"host": f"127.0.0.1:{get_port(service)}", "content-length": str(len(body)), "connection": "close"}
     headers |= changed
     lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items() if value is not None)
     return f"POST / HTTP/1.1\r\n{lines}\r\n".encode() + body
 
 
-def answer(service: Service, sent: bytes) -> tuple[int, dict[str, Any]]:
+def fetch_response(service: Service, sent: bytes) -> tuple[int, dict[str, Any]]:
     """Return the status and content of the answer."""
     received = exchange(service, sent)
     head, _, body = received.partition(b"\r\n\r\n")
@@ -124,10 +126,12 @@ def answer(service: Service, sent: bytes) -> tuple[int, dict[str, Any]]:
 
 def send_signed(service: Service, operation: str, body: bytes) -> tuple[int, dict[str, Any]]:
     """Return the answer to a correctly signed request."""
-    return answer(service, http(service, signed(service, f"TrentService.{operation}", body)))
+    return fetch_response(
+        service, encode_http_request(service, make_signed_request(service, f"TrentService.{operation}", body))
+    )
 
 
-NO_JSON = {
+INVALID_JSON_BODIES = {
     "empty": b"",
     "cut short": b'{"KeyId": "a"',
     "data after it": b'{"KeyId": "a"} x',
@@ -153,9 +157,9 @@ NO_JSON = {
 }
 
 
-@pytest.mark.parametrize("name", NO_JSON)
+@pytest.mark.parametrize("name", INVALID_JSON_BODIES)
 def test_a_signed_body_that_is_not_a_valid_json_object_is_refused(service: Service, name: str) -> None:
-    status, content = send_signed(service, "Encrypt", NO_JSON[name])
+    status, content = send_signed(service, "Encrypt", INVALID_JSON_BODIES[name])
     assert (status, content["__type"]) == (400, "SerializationException")
 
 
@@ -197,7 +201,7 @@ def test_an_altered_ciphertext_is_refused_without_details(service: Service) -> N
         assert "Plaintext" not in content
 
 
-UNSIGNED: dict[str, dict[str, str | None]] = {
+HEADER_CHANGES_AFTER_SIGNING: dict[str, dict[str, str | None]] = {
     "no signature": {"authorization": None},
     "another algorithm": {"authorization": "AWS4-HMAC-SHA1 Credential=x"},
     "no credential": {"authorization": "AWS4-HMAC-SHA256 SignedHeaders=host, Signature=00"},
@@ -212,10 +216,12 @@ UNSIGNED: dict[str, dict[str, str | None]] = {
 }
 
 
-@pytest.mark.parametrize("name", UNSIGNED)
+@pytest.mark.parametrize("name", HEADER_CHANGES_AFTER_SIGNING)
 def test_a_request_changed_after_signing_is_refused(service: Service, name: str) -> None:
-    sent = http(service, signed(service, "TrentService.ListKeys", b"{}"), UNSIGNED[name])
-    status, content = answer(service, sent)
+    sent = encode_http_request(
+        service, make_signed_request(service, "TrentService.ListKeys", b"{}"), HEADER_CHANGES_AFTER_SIGNING[name]
+    )
+    status, content = fetch_response(service, sent)
     assert status == 400
     assert content["__type"] in {
         "IncompleteSignatureException",
@@ -227,43 +233,43 @@ def test_a_request_changed_after_signing_is_refused(service: Service, name: str)
 
 
 def test_every_character_of_the_authorization_header_counts(service: Service) -> None:
-    request = signed(service, "TrentService.ListKeys", b"{}")
+    request = make_signed_request(service, "TrentService.ListKeys", b"{}")
     whole = request.headers["Authorization"]
     started = time.monotonic()
     for place in range(0, len(whole), 3):
         changed = whole[:place] + ("0" if whole[place] != "0" else "1") + whole[place + 1 :]
-        status, content = answer(service, http(service, request, {"authorization": changed}))
+        status, content = fetch_response(service, encode_http_request(service, request, {"authorization": changed}))
         assert (status, content["__type"].endswith("Exception")) == (400, True), changed
     assert time.monotonic() - started < 240  # within the five minutes for which the signature is fresh
-    status, _ = answer(service, http(service, request))
+    status, _ = fetch_response(service, encode_http_request(service, request))
     assert status == 200
 
 
 def test_a_replaced_body_is_refused(service: Service) -> None:
-    request = signed(service, "TrentService.GenerateRandom", b'{"NumberOfBytes":10}')
-    sent = http(service, request).replace(b'{"NumberOfBytes":10}', b'{"NumberOfBytes":11}')
-    status, content = answer(service, sent)
+    request = make_signed_request(service, "TrentService.GenerateRandom", b'{"NumberOfBytes":10}')
+    sent = encode_http_request(service, request).replace(b'{"NumberOfBytes":10}', b'{"NumberOfBytes":11}')
+    status, content = fetch_response(service, sent)
     assert (status, content["__type"]) == (400, "InvalidSignatureException")
 
 
 def test_memory_stays_bounded(service: Service) -> None:
     """After thousands of malformed requests of every size."""
     kms = service.create_client()
-    processes = [service.role(name) for name in ROLES]
-    hostile = [sent for sent, _ in REFUSED.values()]
+    processes = [service.find_process(name) for name in SERVICE_NAMES]
+    hostile = [sent for sent, _ in REJECTED_REQUESTS.values()]
     for number in range(len(hostile)):
         exchange(service, hostile[number])
     kms.list_keys()
-    before = [resident(process) for process in processes]
+    before = [read_resident_bytes(process) for process in processes]
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: exchange(service, hostile[number % len(hostile)]), range(1_000)))
         large = b'{"x": "' + b"x" * 120_000 + b'"}'
         list(pool.map(lambda _: send_signed(service, "ListKeys", large), range(500)))
-    grown = {process.pid: resident(process) - was for process, was in zip(processes, before, strict=True)}
-    assert all(growth < GROWTH for growth in grown.values()), grown
+    grown = {process.pid: read_resident_bytes(process) - was for process, was in zip(processes, before, strict=True)}
+    assert all(growth < MAX_MEMORY_GROWTH_BYTES for growth in grown.values()), grown
 
 
-def resident(process: psutil.Process) -> int:
+def read_resident_bytes(process: psutil.Process) -> int:
     """Return a process's resident memory in bytes."""
     size: int = process.memory_info().rss
     return size

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 def test_a_mistake_is_noticed(name: str, tmp_path: Path) -> None:
     mistake, copy = MISTAKES[name], tmp_path / "src"
     shutil.copytree(SOURCE / "keystead", copy / "keystead")
-    (copy / "keystead" / mistake.file).write_text(mistake.made())
+    (copy / "keystead" / mistake.file).write_text(mistake.apply_to_source())
     options = ("-q", "-x", "-p", "no:cacheprovider", "-o", f"pythonpath={copy} .", f"--basetemp={tmp_path / 'tests'}")
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", *options, f"tests/{mistake.tests}"],

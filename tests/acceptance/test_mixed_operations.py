@@ -12,8 +12,8 @@ import pytest
 from tests.acceptance.service import DEFAULT_QUOTAS, running_keystead
 from tests.effort import choose_repetitions
 
-THREADS = 16
-OPERATIONS = choose_repetitions(2_000, 50_000)
+THREAD_COUNT = 16
+OPERATION_COUNT = choose_repetitions(2_000, 50_000)
 
 pytestmark = pytest.mark.slow
 
@@ -88,10 +88,13 @@ def test_mixed_operations_from_sixteen_threads_all_succeed(tmp_path: Path) -> No
     """
 
     def work(worker: Worker) -> int:
-        for count in range(OPERATIONS // THREADS):
+        for count in range(OPERATION_COUNT // THREAD_COUNT):
             worker.step(count)
         return worker.done.total()
 
-    with running_keystead(tmp_path / "data", quotas=DEFAULT_QUOTAS) as service, ThreadPoolExecutor(THREADS) as pool:
-        workers = [Worker(service.create_client(), number) for number in range(THREADS)]
-        assert sum(pool.map(work, workers)) == OPERATIONS
+    with (
+        running_keystead(tmp_path / "data", quotas=DEFAULT_QUOTAS) as service,
+        ThreadPoolExecutor(THREAD_COUNT) as pool,
+    ):
+        workers = [Worker(service.create_client(), number) for number in range(THREAD_COUNT)]
+        assert sum(pool.map(work, workers)) == OPERATION_COUNT

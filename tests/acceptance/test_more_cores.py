@@ -25,15 +25,17 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import Service, read_status_json, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("more_cores")]
-CORES = 8
-FRONT_ENDS = 4
-LIMITED = ("--request-quota", "all=inf", "--request-quota", "CreateAlias=0.001")
+CORE_COUNT = 8
+FRONT_END_COUNT = 4
+CREATE_ALIAS_QUOTA_OPTIONS = ("--request-quota", "all=inf", "--request-quota", "CreateAlias=0.001")
 
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     """Run a service for eight cores, however many there are."""
-    with running_keystead(tmp_path_factory.mktemp("cores") / "data", "--cores", str(CORES), quotas=LIMITED) as service:
+    with running_keystead(
+        tmp_path_factory.mktemp("cores") / "data", "--cores", str(CORE_COUNT), quotas=CREATE_ALIAS_QUOTA_OPTIONS
+    ) as service:
         yield service
 
 
@@ -45,7 +47,7 @@ class Clients:
         address = urlsplit(service.endpoint).netloc
         self.connections = [HTTPConnection(address, timeout=30) for _ in range(count)]
 
-    def ask(self, connection: HTTPConnection, operation: str, **members: Any) -> dict[str, Any]:
+    def send(self, connection: HTTPConnection, operation: str, **members: Any) -> dict[str, Any]:
         """Return the answer to a signed request."""
         environment = self._service.environment
         headers = {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": f"TrentService.{operation}"}
@@ -56,13 +58,13 @@ class Clients:
         answer: dict[str, Any] = json.loads(connection.getresponse().read() or b"{}")
         return answer
 
-    def ask_all(self, operation: str, **members: Any) -> list[dict[str, Any]]:
+    def send_on_all_connections(self, operation: str, **members: Any) -> list[dict[str, Any]]:
         """Return the answers to the same request over each connection."""
-        return [self.ask(connection, operation, **members) for connection in self.connections]
+        return [self.send(connection, operation, **members) for connection in self.connections]
 
 
 @contextmanager
-def clients(service: Service, count: int) -> Iterator[Clients]:
+def open_clients(service: Service, count: int) -> Iterator[Clients]:
     """Connect so many clients."""
     found = Clients(service, count)
     try:
@@ -72,17 +74,17 @@ def clients(service: Service, count: int) -> Iterator[Clients]:
             connection.close()
 
 
-def reports(service: Service, role: str) -> Mapping[str, MonitoringReport | None]:
+def read_process_reports(service: Service, role: str) -> Mapping[str, MonitoringReport | None]:
     """Return what each process of a role reports."""
     addresses = list_worker_addresses(f"unix:{service.data}/run/{role}.monitoring.sock")
     return asyncio.run(read_reports(UnixNetwork(), {address: address for address in addresses}))
 
 
-def connected(service: Service) -> list[float]:
+def count_clients_per_front_end(service: Service) -> list[float]:
     """Return the number of clients of each front end."""
     return [
         sample.value
-        for report in reports(service, "cryptography").values()
+        for report in read_process_reports(service, "cryptography").values()
         for sample in ([] if report is None else report.samples)
         if sample.metric == metrics.HTTP_CONNECTIONS_METRIC.name
     ]
@@ -90,43 +92,43 @@ def connected(service: Service) -> list[float]:
 
 def test_all_front_ends_serve_and_count_as_one(service: Service) -> None:
     """They share clients out. An alias that one of them moves is at once moved for all, and a quota holds for all."""
-    wait_until(lambda: len(reports(service, "authentication")) == 2)
-    with clients(service, 4 * FRONT_ENDS) as asking:
+    wait_until(lambda: len(read_process_reports(service, "authentication")) == 2)
+    with open_clients(service, 4 * FRONT_END_COUNT) as asking:
 
         def are_shared_out() -> bool:
             """The service is ready as soon as one front end is, and the others take clients later."""
             for connection in asking.connections:
                 connection.close()
-            asking.ask_all("ListKeys")
-            return sum(count > 1 for count in connected(service)) > 1
+            asking.send_on_all_connections("ListKeys")
+            return sum(count > 1 for count in count_clients_per_front_end(service)) > 1
 
         wait_until(are_shared_out)
-        first, second = (asking.ask(asking.connections[0], "CreateKey")["KeyMetadata"]["KeyId"] for _ in range(2))
-        created = asking.ask_all("CreateAlias", AliasName="alias/moving", TargetKeyId=first)
-        assert [one.get("__type") for one in created] == [None, *["ThrottlingException"] * (4 * FRONT_ENDS - 1)]
+        first, second = (asking.send(asking.connections[0], "CreateKey")["KeyMetadata"]["KeyId"] for _ in range(2))
+        created = asking.send_on_all_connections("CreateAlias", AliasName="alias/moving", TargetKeyId=first)
+        assert [one.get("__type") for one in created] == [None, *["ThrottlingException"] * (4 * FRONT_END_COUNT - 1)]
         for key in (first, second, first):
-            asking.ask(asking.connections[0], "UpdateAlias", AliasName="alias/moving", TargetKeyId=key)
-            answers = asking.ask_all("Encrypt", KeyId="alias/moving", Plaintext="a2V5")
+            asking.send(asking.connections[0], "UpdateAlias", AliasName="alias/moving", TargetKeyId=key)
+            answers = asking.send_on_all_connections("Encrypt", KeyId="alias/moving", Plaintext="a2V5")
             assert {answer["KeyId"].rpartition("/")[2] for answer in answers} == {key}
 
 
 def test_a_front_end_that_is_killed_is_replaced(service: Service) -> None:
     """The others go on, and operators see all of them."""
-    parent = service.role("cryptography")
+    parent = service.find_process("cryptography")
     before = {process.pid for process in parent.children()}
-    assert len(before) == FRONT_ENDS
-    with clients(service, 1) as asking:
+    assert len(before) == FRONT_END_COUNT
+    with open_clients(service, 1) as asking:
         psutil.Process(min(before)).send_signal(signal.SIGKILL)
-        assert "Keys" in asking.ask(asking.connections[0], "ListKeys")
+        assert "Keys" in asking.send(asking.connections[0], "ListKeys")
     found = read_status_json(service.data)
     assert found["healthy"]
-    assert len(found["modules"]) == FRONT_ENDS
+    assert len(found["modules"]) == FRONT_END_COUNT
     assert parent.is_running()
 
 
 def test_the_address_stays_when_all_front_ends_are_replaced(tmp_path: Path) -> None:
     """The socket belongs to a process above them, so that clients wait instead of being refused."""
     with running_keystead(tmp_path / "data", "--cores", "4") as service:
-        kill(service.role("cryptography"))
-        with clients(service, 1) as asking:
-            assert "Keys" in asking.ask(asking.connections[0], "ListKeys")
+        kill(service.find_process("cryptography"))
+        with open_clients(service, 1) as asking:
+            assert "Keys" in asking.send(asking.connections[0], "ListKeys")

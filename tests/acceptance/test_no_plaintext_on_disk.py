@@ -20,9 +20,9 @@ from tests.simulators.checks.secrecy import list_encodings
 
 pytestmark = pytest.mark.slow
 
-OTHERS = ("cryptography", "authentication", "coordinator", "supervise")
-KEYS = 20
-PIECE = 1024 * 1024
+NON_MODULE_SERVICES = ("cryptography", "authentication", "coordinator", "supervise")
+KEY_COUNT = 20
+MEBIBYTE = 1024 * 1024
 ROOT_SLOTS = {("module-1/root-slot-1", "root"), ("module-2/root-slot-1", "root")}
 
 
@@ -33,9 +33,9 @@ def service(tmp_path: Path) -> Iterator[Service]:
         yield service
 
 
-def work(kms: Any) -> bytes:
+def exercise_key_material(kms: Any) -> bytes:
     """Execute every operation that touches key material; return a data key."""
-    keys = [kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(KEYS)]
+    keys = [kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(KEY_COUNT)]
     context = {"purpose": "test"}
     data_key = b""
     for key in keys:
@@ -49,29 +49,29 @@ def work(kms: Any) -> bytes:
     return data_key
 
 
-def hits(content: bytes, marks: dict[str, bytes] | None = None) -> set[str]:
+def find_marks(content: bytes, marks: dict[str, bytes] | None = None) -> set[str]:
     """Return the marks in the content, in any encoding."""
     return {name for name, mark in (marks or MARKS).items() if any(form in content for form in list_encodings(mark))}
 
 
 def test_no_file_or_output_contains_key_material(service: Service) -> None:
     """Even after restarts. Only the root slots contain their marked secret."""
-    assert work(service.create_client()).startswith(MARKS["released"])
-    service.role("module-1").kill()
-    work(service.create_client())
-    assert found_outside(service) == ROOT_SLOTS
+    assert exercise_key_material(service.create_client()).startswith(MARKS["released"])
+    service.find_process("module-1").kill()
+    exercise_key_material(service.create_client())
+    assert find_marks_outside_modules(service) == ROOT_SLOTS
     service.stop()
-    assert found_outside(service) == ROOT_SLOTS
+    assert find_marks_outside_modules(service) == ROOT_SLOTS
     made = count_marked_secrets(service)
     assert made["root"] == 2
-    assert made["key"] >= 1 + 4 * KEYS
-    assert made["released"] >= 4 * KEYS
+    assert made["key"] >= 1 + 4 * KEY_COUNT
+    assert made["released"] >= 4 * KEY_COUNT
     assert made["session"] >= 2
 
 
-def found_outside(service: Service) -> set[tuple[str, str]]:
+def find_marks_outside_modules(service: Service) -> set[tuple[str, str]]:
     """Return the places of all marks outside the modules."""
-    return {(exposure.place, name) for exposure in collect_exposures(service) for name in hits(exposure.content)}
+    return {(exposure.place, name) for exposure in collect_exposures(service) for name in find_marks(exposure.content)}
 
 
 def test_no_other_process_has_key_material_in_memory(service: Service) -> None:
@@ -79,21 +79,23 @@ def test_no_other_process_has_key_material_in_memory(service: Service) -> None:
 
     The same search finds the access key in the front end, so it would find a key.
     """
-    work(service.create_client())
+    exercise_key_material(service.create_client())
     outermost = service.process.pid
-    for pid in (outermost, *(service.role(name).pid for name in OTHERS)):
-        content = memory(pid)
-        assert len(content) > PIECE
-        assert hits(content, {"key": MARKS["key"]}) == set()
-    assert hits(memory(service.role("cryptography").pid), {"access key": access_key(service)})
+    for pid in (outermost, *(service.find_process(name).pid for name in NON_MODULE_SERVICES)):
+        content = read_process_memory(pid)
+        assert len(content) > MEBIBYTE
+        assert find_marks(content, {"key": MARKS["key"]}) == set()
+    assert find_marks(
+        read_process_memory(service.find_process("cryptography").pid), {"access key": get_access_key(service)}
+    )
 
 
-def access_key(service: Service) -> bytes:
+def get_access_key(service: Service) -> bytes:
     """Return a value that the front end has certainly processed."""
     return service.environment["AWS_ACCESS_KEY_ID"].encode()
 
 
-def memory(pid: int) -> bytes:
+def read_process_memory(pid: int) -> bytes:
     """Return all readable memory of a process."""
     found = []
     descriptor = os.open(f"/proc/{pid}/mem", os.O_RDONLY)
@@ -102,17 +104,17 @@ def memory(pid: int) -> bytes:
             region, rights = line.split()[:2]
             first, last = (int(address, 16) for address in region.split("-"))
             if rights.startswith("r"):
-                found += list(pieces(descriptor, first, last))
+                found += list(read_memory_range(descriptor, first, last))
     finally:
         os.close(descriptor)
     return b"".join(found)
 
 
-def pieces(descriptor: int, first: int, last: int) -> Iterator[bytes]:
+def read_memory_range(descriptor: int, first: int, last: int) -> Iterator[bytes]:
     """Yield the readable memory between two addresses."""
     while first < last:
         try:
-            piece = os.pread(descriptor, min(16 * PIECE, last - first), first)
+            piece = os.pread(descriptor, min(16 * MEBIBYTE, last - first), first)
         except OSError:
             return
         if not piece:
@@ -134,4 +136,4 @@ def test_the_search_finds_a_secret_in_every_encoding(tmp_path: Path, name: str) 
     ]
     for number, form in enumerate(forms):
         (tmp_path / f"{number}").write_bytes(os.urandom(1000) + form + os.urandom(1000))
-    assert [hits(path.read_bytes()) for path in list_files(tmp_path)] == [{name}] * len(forms)
+    assert [find_marks(path.read_bytes()) for path in list_files(tmp_path)] == [{name}] * len(forms)

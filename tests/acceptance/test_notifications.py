@@ -16,14 +16,14 @@ import pytest
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.service import keystead
+from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import TIMEOUT_SECONDS, find_free_port, running_services
 
 pytestmark = pytest.mark.slow
 
 
 @contextmanager
-def receiver() -> Iterator[tuple[str, SimpleQueue[dict[str, Any]]]]:
+def run_webhook_receiver() -> Iterator[tuple[str, SimpleQueue[dict[str, Any]]]]:
     """Run a webhook; return its URL and a queue of the notices that it receives, except low disk space."""
     posted: SimpleQueue[dict[str, Any]] = SimpleQueue()
 
@@ -53,7 +53,7 @@ def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: 
     port = find_free_port()
     with (
         ThreadPoolExecutor(1) as operator,  # closed last: after a failure, the change ends only when the services stop
-        receiver() as (url, posted),
+        run_webhook_receiver() as (url, posted),
         running_services(tmp_path / "data", notify=[url], notify_after=1, metrics_port=port) as roles,
     ):
         roles.kill("module-2")
@@ -66,7 +66,7 @@ def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: 
         assert '"event":"installation_delayed"' in (roles.data / "logs" / "coordinator.log").read_text()
         with urlopen(f"http://127.0.0.1:{port}/metrics") as metrics:
             assert 'keystead_member_waited_for{member="module-2"} 1.0' in metrics.read().decode()
-        status = keystead("domain", "status", "--data", str(roles.data))
+        status = run_keystead_command("domain", "status", "--data", str(roles.data))
         assert status.returncode == ExitStatus.WAITING
         assert "waiting for module-2" in status.stdout
         roles.start("module-2")

@@ -8,11 +8,11 @@ import pytest
 
 from tests.acceptance.object_cleanup import (
     Backend,
-    check_amendments_follow_their_versions,
+    check_metadata_updates_follow_their_versions,
     check_uploads_leave_nothing,
-    put_amended,
+    put_object_with_metadata_update,
 )
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -24,20 +24,20 @@ def backend(storage: Service) -> Backend:
     return Backend(configuration["object_store"], storage.data / configuration["object_store_credentials"])
 
 
-def test_amendments_follow_their_versions(storage: Service, backend: Backend) -> None:
-    check_amendments_follow_their_versions(storage.s3(), backend)
+def test_metadata_updates_follow_their_versions(storage: Service, backend: Backend) -> None:
+    check_metadata_updates_follow_their_versions(storage.create_s3_client(), backend)
 
 
 def test_uploads_leave_nothing(storage: Service, backend: Backend) -> None:
-    check_uploads_leave_nothing(storage.s3(), backend)
+    check_uploads_leave_nothing(storage.create_s3_client(), backend)
 
 
-def test_amendments_count_without_the_mark_of_their_bucket(storage: Service, backend: Backend) -> None:
+def test_metadata_updates_apply_even_if_their_bucket_has_lost_its_marker(storage: Service, backend: Backend) -> None:
     """Object and amendment are copied to a bucket that never had a mark, so no cache has to expire."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     for bucket in ("mark-kept", "mark-lost"):
         client.create_bucket(Bucket=bucket)
-    put_amended(client, "mark-kept", "key")
+    put_object_with_metadata_update(client, "mark-kept", "key")
     (record,) = backend.list_records("amendments/mark-kept/")
     backend.client.copy_object(Bucket="mark-lost", Key="key", CopySource="mark-kept/key")
     backend.client.copy_object(
@@ -47,7 +47,7 @@ def test_amendments_count_without_the_mark_of_their_bucket(storage: Service, bac
 
 
 def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.MonkeyPatch) -> None:
-    client, until = storage.s3(), datetime.now(UTC) + timedelta(days=1)
+    client, until = storage.create_s3_client(), datetime.now(UTC) + timedelta(days=1)
     client.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
     client.put_object(Bucket="vault", Key="free", Body=b"x")
     client.put_object(Bucket="vault", Key="held", Body=b"x")
@@ -58,7 +58,7 @@ def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.Mo
     new = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
-    result = keystead("objects", "rewrap", "vault", "--key-id", new, "--json")
+    result = run_keystead_command("objects", "rewrap", "vault", "--key-id", new, "--json")
     assert json.loads(result.stdout) == {"bucket": "vault", "done": 1, "failed": 2}
     assert "a retention period or a legal hold" in result.stderr
     keys = {key: client.head_object(Bucket="vault", Key=key)["SSEKMSKeyId"] for key in ("free", "held", "kept")}

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.service import REPOSITORY, Service, aws, policy_without_use
+from tests.acceptance.service import REPOSITORY, Service, make_management_only_policy, run_aws_command
 
 pytestmark = pytest.mark.slow
 
@@ -26,8 +26,8 @@ TINK = (BIN / "python", PROGRAMS / "tink_client.py")
 KEYRINGS = (BIN / "python", PROGRAMS / "keyring_client.py")
 MESSAGE = b"attack at dawn"
 CONTEXT = {"purpose": "clients"}
-PLACE = {"associatedData": b"clients".hex()}
-SIGNING = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
+TINK_CONTEXT = {"associatedData": b"clients".hex()}
+SIGN_MEMBERS = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def keys(service: Service) -> dict[str, str]:
     """Return the ARNs of two encryption keys, a signing key, and a key that nobody may use."""
     kms = service.create_client()
     denied = kms.create_key()["KeyMetadata"]["Arn"]
-    kms.put_key_policy(KeyId=denied, Policy=policy_without_use(denied))
+    kms.put_key_policy(KeyId=denied, Policy=make_management_only_policy(denied))
     return {
         "sealing": kms.create_key()["KeyMetadata"]["Arn"],
         "second": kms.create_key()["KeyMetadata"]["Arn"],
@@ -44,7 +44,7 @@ def keys(service: Service) -> dict[str, str]:
     }
 
 
-def response(service: Service, program: Sequence[Path], keys: dict[str, str]) -> dict[str, Any]:
+def run_client_program(service: Service, program: Sequence[Path], keys: dict[str, str]) -> dict[str, Any]:
     """Return what a client prints, run with nothing but the variables of ``keystead env``."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "PYTHON"))}
     ended = subprocess.run(
@@ -64,7 +64,7 @@ def test_sdks_encrypt_decrypt_sign_and_are_denied(
     service: Service, keys: dict[str, str], program: Sequence[Path]
 ) -> None:
     """Thirty-two concurrent requests get their own answers, and errors have the names that the SDK knows."""
-    answer = response(service, program, keys)
+    answer = run_client_program(service, program, keys)
     assert answer["opened"].encode() == MESSAGE
     assert answer["different"] == 32
     assert answer["verified"] is True
@@ -74,17 +74,19 @@ def test_sdks_encrypt_decrypt_sign_and_are_denied(
     opened = kms.decrypt(CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=CONTEXT)
     assert (opened["Plaintext"], opened["KeyId"]) == (MESSAGE, keys["sealing"])
     signature = base64.b64decode(answer["signature"])
-    assert kms.verify(KeyId=keys["signing"], Signature=signature, **SIGNING)["SignatureValid"]
+    assert kms.verify(KeyId=keys["signing"], Signature=signature, **SIGN_MEMBERS)["SignatureValid"]
 
 
 def test_tink_encrypts_with_a_key_and_with_data_keys(service: Service, keys: dict[str, str]) -> None:
     """Its associated data becomes the encryption context, and errors are Tink's own."""
-    answer = response(service, TINK, keys)
+    answer = run_client_program(service, TINK, keys)
     assert answer["opened"].encode() == MESSAGE
     assert answer["enveloped"].encode() == MESSAGE
     assert "InvalidCiphertextException" in answer["another context"]
     assert "AccessDeniedException" in answer["denied"]
-    opened = service.create_client().decrypt(CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=PLACE)
+    opened = service.create_client().decrypt(
+        CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=TINK_CONTEXT
+    )
     assert (opened["Plaintext"], opened["KeyId"]) == (MESSAGE, keys["sealing"])
 
 
@@ -94,7 +96,7 @@ def test_keyrings_of_the_aws_encryption_sdk_work(service: Service, keys: dict[st
     The service refuses an altered encryption context and a key that nobody may use. A keyring for another account's
     keys sends no request.
     """
-    answer = response(service, KEYRINGS, keys)
+    answer = run_client_program(service, KEYRINGS, keys)
     assert answer["opened"] == dict.fromkeys(("both", "first", "second", "discovered"), MESSAGE.decode())
     assert answer["another context"] == ["InvalidCiphertextException", "AWSEncryptionSDKClientError"]
     assert answer["another account"] == ["AWSEncryptionSDKClientError"]
@@ -106,13 +108,15 @@ def test_the_aws_cli_signs_and_is_denied(service: Service, keys: dict[str, str],
     (tmp_path / "message").write_bytes(MESSAGE)
     (tmp_path / "other").write_bytes(b"attack at noon")
     by = ("--key-id", keys["signing"], "--signing-algorithm", "ECDSA_SHA_256")
-    signed = json.loads(aws(service, "sign", *by, "--message", f"fileb://{tmp_path / 'message'}").stdout)
+    signed = json.loads(run_aws_command(service, "sign", *by, "--message", f"fileb://{tmp_path / 'message'}").stdout)
     (tmp_path / "signature").write_bytes(base64.b64decode(signed["Signature"]))
     with_signature = (*by, "--signature", f"fileb://{tmp_path / 'signature'}", "--message")
-    verified = aws(service, "verify", *with_signature, f"fileb://{tmp_path / 'message'}")
+    verified = run_aws_command(service, "verify", *with_signature, f"fileb://{tmp_path / 'message'}")
     assert json.loads(verified.stdout)["SignatureValid"] is True
-    refused = aws(service, "verify", *with_signature, f"fileb://{tmp_path / 'other'}")
+    refused = run_aws_command(service, "verify", *with_signature, f"fileb://{tmp_path / 'other'}")
     assert "(KMSInvalidSignatureException)" in refused.stderr
-    denied = aws(service, "encrypt", "--key-id", keys["denied"], "--plaintext", f"fileb://{tmp_path / 'message'}")
+    denied = run_aws_command(
+        service, "encrypt", "--key-id", keys["denied"], "--plaintext", f"fileb://{tmp_path / 'message'}"
+    )
     assert "(AccessDeniedException)" in denied.stderr
     assert f"is not authorized to perform: kms:Encrypt on resource: {keys['denied']}" in denied.stderr

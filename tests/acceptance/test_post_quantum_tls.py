@@ -20,8 +20,8 @@ def test_the_key_exchange_is_post_quantum_exactly_if_openssl_is_recent(tmp_path:
     certificate, key = create_localhost_certificate(tmp_path)
     with running_keystead(tmp_path / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
         values = {"7600": str(urlsplit(service.endpoint).port), "tls.pem": str(certificate)}
-        status, output = subprocess.getstatusoutput(pages.substitute(post_quantum.CHECK, values))  # noqa: S605
-        classical_status, _ = subprocess.getstatusoutput(pages.substitute(post_quantum.CLASSICAL_CHECK, values))  # noqa: S605
+        status, output = subprocess.getstatusoutput(pages.substitute(post_quantum.POST_QUANTUM_CHECK_COMMAND, values))  # noqa: S605
+        classical_status, _ = subprocess.getstatusoutput(pages.substitute(post_quantum.CLASSICAL_CHECK_COMMAND, values))  # noqa: S605
     assert (status == 0) == is_recent, output
     assert (post_quantum.NEGOTIATED if is_recent else "unexpected eof while reading") in output
     assert classical_status == 0

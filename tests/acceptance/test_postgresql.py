@@ -15,7 +15,7 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.engine import open_database_context
-from tests.acceptance.service import REPOSITORY, keystead, running_keystead
+from tests.acceptance.service import REPOSITORY, run_keystead_command, running_keystead
 from tests.postgresql import PostgresqlServer, running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql")]
@@ -28,9 +28,9 @@ def server() -> Iterator[PostgresqlServer]:
         yield started
 
 
-def command(*arguments: str) -> str:
+def run_command(*arguments: str) -> str:
     """Run a command that must succeed, and return its output."""
-    done = keystead(*arguments)
+    done = run_keystead_command(*arguments)
     assert done.returncode == ExitStatus.DONE, done.stderr
     return done.stdout
 
@@ -41,18 +41,18 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
 ) -> None:
     """The restored service starts on SQLite, and its keys then move to another database."""
     data, restored, backup = tmp_path / "data", tmp_path / "restored", tmp_path / "backup.tar"
-    url, other = server.url(server.new_database()), server.url(server.new_database())
+    url, other = server.format_url(server.create_database()), server.format_url(server.create_database())
     with running_keystead(data, "--database", url) as service:
         client = service.create_client()
         key = client.create_key()["KeyMetadata"]["KeyId"]
         client.create_alias(AliasName="alias/kept", TargetKeyId=key)
         sealed = client.encrypt(KeyId="alias/kept", Plaintext=b"kept")["CiphertextBlob"]
-        assert json.loads(command("status", "--json", "--data", str(data)))["keys"] == 1
-        command("principal", "put", "user/ada", "--data", str(data))
-        command("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
+        assert json.loads(run_command("status", "--json", "--data", str(data)))["keys"] == 1
+        run_command("principal", "put", "user/ada", "--data", str(data))
+        run_command("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
     assert not (data / "repository.sqlite").exists()
-    command("restore", str(backup), "--data", str(restored), "--against", str(data))
-    assert "moved 1 keys" in command("repository", "move", other, "--data", str(restored))
+    run_command("restore", str(backup), "--data", str(restored), "--against", str(data))
+    assert "moved 1 keys" in run_command("repository", "move", other, "--data", str(restored))
     (restored / "repository.sqlite").unlink()
     with running_keystead(restored) as service:
         assert service.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
@@ -70,7 +70,7 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
 @pytest.mark.timeout(300)
 def test_an_interrupted_first_start_is_repeated(server: PostgresqlServer, tmp_path: Path) -> None:
     """In the same database, which nobody else may use then."""
-    url = server.url(server.new_database())
+    url = server.format_url(server.create_database())
     start = ("up", "--port", "0", "--database", url, "--data")
     held = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": "after-decision:stop"}
     with subprocess.Popen(
@@ -85,26 +85,28 @@ def test_an_interrupted_first_start_is_repeated(server: PostgresqlServer, tmp_pa
         psutil.wait_procs(processes)
     with running_keystead(tmp_path / "data", "--database", url) as service:
         assert service.create_client().create_key()["KeyMetadata"]["Enabled"]
-    refused = keystead(*start, str(tmp_path / "other"))
+    refused = run_keystead_command(*start, str(tmp_path / "other"))
     assert refused.returncode == ExitStatus.REFUSED
     assert "contains the keys of another Keystead installation" in refused.stdout + refused.stderr
 
 
-def test_a_repository_is_not_taken_over(server: PostgresqlServer, tmp_path: Path) -> None:
+def test_a_password_in_the_database_url_and_a_move_without_data_are_rejected(
+    server: PostgresqlServer, tmp_path: Path
+) -> None:
     """Neither by a first start nor by a move, and no password is put where other users see it."""
-    refused = keystead(
+    refused = run_keystead_command(
         "up", "--port", "0", "--data", str(tmp_path / "data"), "--database", "postgresql://one:secret@localhost/k"
     )
     assert refused.returncode == ExitStatus.USAGE
     assert "secret" not in refused.stderr
-    refused = keystead("repository", "move", server.url(), "--data", str(tmp_path / "missing"))
+    refused = run_keystead_command("repository", "move", server.format_url(), "--data", str(tmp_path / "missing"))
     assert refused.returncode == ExitStatus.NOT_FOUND
 
 
 @pytest.mark.timeout(300)
 def test_keys_are_used_from_a_synchronous_standby_until_it_has_taken_over(tmp_path: Path) -> None:
     """With all that was acknowledged: a new key can be used, and a disabled one cannot."""
-    with running_server() as primary, primary.standby() as standby:
+    with running_server() as primary, primary.run_standby() as standby:
         primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
         primary.query("SELECT pg_reload_conf()")
         url = f"postgresql://keystead@/postgres?host={primary.directory},{standby.directory}"
@@ -112,7 +114,7 @@ def test_keys_are_used_from_a_synchronous_standby_until_it_has_taken_over(tmp_pa
             client = service.create_client(retries={"total_max_attempts": 1})
             disabled, new = (client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
             sealed = client.encrypt(KeyId=disabled, Plaintext=b"old")["CiphertextBlob"]
-            assert json.loads(command("status", "--json", "--data", str(service.data)))["problems"] == []
+            assert json.loads(run_command("status", "--json", "--data", str(service.data)))["problems"] == []
             client.disable_key(KeyId=disabled)
             client.create_alias(AliasName="alias/new", TargetKeyId=new)
             primary.stop()

@@ -20,8 +20,8 @@ from keystead.errors import KeysteadError
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.observed_modules import read_audit_trails
 from tests.acceptance.service import Service, running_keystead
-from tests.acceptance.test_chaos import family_of
-from tests.acceptance.test_every_durable_step import used
+from tests.acceptance.test_chaos import list_process_tree
+from tests.acceptance.test_every_durable_step import run_client_load
 from tests.simulators.history import CallOutcome, History
 from tests.simulators.invariants import check_invariants
 
@@ -37,11 +37,11 @@ def add_key(domain_operator: DomainOperator) -> None:
 
 def rotate(domain_operator: DomainOperator) -> None:
     """Order a rotation, unless a key is still being added: it would take that one for its own."""
-    if domain_operator.installation_status().in_flight is None:
-        domain_operator.order(RotationAction.BEGIN)
+    if domain_operator.read_installation_status().in_flight is None:
+        domain_operator.send_command(RotationAction.BEGIN)
 
 
-CUTS: dict[str, tuple[str, Callable[[DomainOperator], None]]] = {
+POWER_CUT_CASES: dict[str, tuple[str, Callable[[DomainOperator], None]]] = {
     "the members are about to promise": ("before-module-file", add_key),
     "one member has promised it": ("after-promise", add_key),
     "all have, and none has it": ("after-stage", add_key),
@@ -53,9 +53,9 @@ Modules come first: with a change under way they would stand still before the se
 """
 
 
-def cut(service: Service) -> None:
+def cut_power(service: Service) -> None:
     """Kill every process at once."""
-    for process in (family := family_of(service)):
+    for process in (family := list_process_tree(service)):
         process.kill()
     psutil.wait_procs(family[1:], timeout=10)
 
@@ -70,8 +70,8 @@ def wait_until_stopped(service: Service, ask: Callable[[DomainOperator], None]) 
     limit = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     asked = threading.Thread(target=asking, daemon=True)
     asked.start()
-    while not any(one.status() == psutil.STATUS_STOPPED for one in family_of(service)):
-        assert time.monotonic() < limit, service.logs()
+    while not any(one.status() == psutil.STATUS_STOPPED for one in list_process_tree(service)):
+        assert time.monotonic() < limit, service.read_logs()
         if not asked.is_alive():
             asked = threading.Thread(target=asking, daemon=True)
             asked.start()
@@ -85,22 +85,26 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
     with ExitStack() as stack:
         service = stack.enter_context(running_keystead(data))
         same_port = ("--port", str(urlsplit(service.endpoint).port))
-        with used(service, history):
-            for place, ask in CUTS.values():
-                cut(service)
+        with run_client_load(service, history):
+            for place, ask in POWER_CUT_CASES.values():
+                cut_power(service)
                 armed = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": f"{place}:stop"}
                 service = stack.enter_context(running_keystead(data, *same_port, environment=armed))
                 wait_until_stopped(service, ask)
-            cut(service)
+            cut_power(service)
             service = stack.enter_context(running_keystead(data, *same_port))
             domain_operator, limit = DomainOperator(service), time.monotonic() + RECOVERY_TIMEOUT_SECONDS
-            while domain_operator.installation_status().in_flight is not None or domain_operator.status().stage not in {
-                "resealed",
-                "retired",
-            }:
-                assert time.monotonic() < limit, service.logs()
+            while (
+                domain_operator.read_installation_status().in_flight is not None
+                or domain_operator.read_rotation_status().stage
+                not in {
+                    "resealed",
+                    "retired",
+                }
+            ):
+                assert time.monotonic() < limit, service.read_logs()
                 time.sleep(0.1)
-        assert domain_operator.status().left == 0
+        assert domain_operator.read_rotation_status().left == 0
         assert len(domain_operator.state.domain_keys) >= 3
     assert any(call.fate is CallOutcome.DONE for call in history.calls)
     read_audit_trails(data, history)

@@ -11,18 +11,18 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 
 pytestmark = pytest.mark.slow
 
 ACCOUNT, OTHER, THIRD = "000000000000", "111122223333", "444455556666"
 LIMITED, SEPARATED = "777788889999", "222233334444"
-PLAIN = b"pay 100 to Alice"
-LIMIT = 5.0
+PLAINTEXT = b"pay 100 to Alice"
+PROPAGATION_TIMEOUT_SECONDS = 5.0
 Register = Callable[..., str]
 
 
-def document(*statements: dict[str, Any]) -> str:
+def make_policy(*statements: dict[str, Any]) -> str:
     """Return a policy."""
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
@@ -37,7 +37,7 @@ def deny(*actions: str, **members: Any) -> dict[str, Any]:
     return {**allow(*actions, **members), "Effect": "Deny"}
 
 
-def of_account(account: str = ACCOUNT) -> dict[str, Any]:
+def make_delegation_statement(account: str = ACCOUNT) -> dict[str, Any]:
     """Return a key policy statement that delegates access to the account's identity policies."""
     return allow("*", Principal={"AWS": account})
 
@@ -48,24 +48,24 @@ def register(service: Service, tmp_path: Path) -> Register:
 
     def put(name: str, *statements: dict[str, Any], tags: dict[str, str] | None = None) -> str:
         policy = tmp_path / "policy.json"
-        policy.write_text(document(*statements))
+        policy.write_text(make_policy(*statements))
         policies = ("--policy", str(policy)) if statements else ()
         tagged = [part for key, value in (tags or {}).items() for part in ("--tag", f"{key}={value}")]
-        return str(principal_command(service, "put", name, *policies, *tagged, "--json")["arn"])
+        return str(run_principal_command(service, "put", name, *policies, *tagged, "--json")["arn"])
 
     return put
 
 
-def principal_command(service: Service, *arguments: str) -> Any:
+def run_principal_command(service: Service, *arguments: str) -> Any:
     """Return the answer of ``keystead principal``."""
-    ended = keystead("principal", *arguments, "--data", str(service.data))
+    ended = run_keystead_command("principal", *arguments, "--data", str(service.data))
     assert ended.returncode == 0, ended.stderr
     return json.loads(ended.stdout)
 
 
-def client(service: Service, *arguments: str, of: Literal["kms", "sts"] = "kms") -> Any:
+def create_principal_client(service: Service, *arguments: str, of: Literal["kms", "sts"] = "kms") -> Any:
     """Return a boto3 client with the credentials that a command prints."""
-    credentials = principal_command(service, *arguments, "--json")
+    credentials = run_principal_command(service, *arguments, "--json")
     return boto3.client(
         of,
         endpoint_url=service.endpoint,
@@ -76,7 +76,7 @@ def client(service: Service, *arguments: str, of: Literal["kms", "sts"] = "kms")
     )
 
 
-def denied(call: Callable[..., Any], **members: Any) -> str:
+def get_denial_reason(call: Callable[..., Any], **members: Any) -> str:
     """Return the reason in the service's error for a denied call."""
     with pytest.raises(ClientError) as caught:
         call(**members)
@@ -85,43 +85,55 @@ def denied(call: Callable[..., Any], **members: Any) -> str:
     return str(re.search("(because|with an explicit).*", error["Message"])[0])  # type: ignore[index]  # every denial has one
 
 
-def key_with(service: Service, *statements: dict[str, Any], **members: Any) -> str:
+def create_key_with_statements(service: Service, *statements: dict[str, Any], **members: Any) -> str:
     """Return the ARN of a key with these statements in its policy."""
-    policy = document(of_account(), *statements)
+    policy = make_policy(make_delegation_statement(), *statements)
     return str(service.create_client().create_key(Policy=policy, **members)["KeyMetadata"]["Arn"])
 
 
 def test_a_user_needs_an_identity_policy_or_the_key_policy(service: Service, register: Register) -> None:
     """A denial in either wins."""
     alice = register("user/alice", allow("Encrypt", "CreateKey"), deny("GenerateRandom"))
-    kms = client(service, "key", "user/alice")
-    plain = key_with(service)
-    sealed = kms.encrypt(KeyId=plain, Plaintext=PLAIN)["CiphertextBlob"]
-    assert denied(kms.decrypt, CiphertextBlob=sealed).startswith("because no identity-based policy allows")
-    assert denied(kms.generate_random, NumberOfBytes=1) == "with an explicit deny in an identity-based policy"
+    kms = create_principal_client(service, "key", "user/alice")
+    plain = create_key_with_statements(service)
+    sealed = kms.encrypt(KeyId=plain, Plaintext=PLAINTEXT)["CiphertextBlob"]
+    assert get_denial_reason(kms.decrypt, CiphertextBlob=sealed).startswith("because no identity-based policy allows")
+    assert (
+        get_denial_reason(kms.generate_random, NumberOfBytes=1) == "with an explicit deny in an identity-based policy"
+    )
     assert kms.create_key()["KeyMetadata"]["AWSAccountId"] == ACCOUNT
 
-    named = key_with(service, allow("Decrypt", Principal={"AWS": alice}), deny("Encrypt", Principal={"AWS": alice}))
-    assert denied(kms.encrypt, KeyId=named, Plaintext=PLAIN) == "with an explicit deny in a resource-based policy"
-    sealed = service.create_client().encrypt(KeyId=named, Plaintext=PLAIN)["CiphertextBlob"]
-    assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAIN
+    named = create_key_with_statements(
+        service, allow("Decrypt", Principal={"AWS": alice}), deny("Encrypt", Principal={"AWS": alice})
+    )
+    assert (
+        get_denial_reason(kms.encrypt, KeyId=named, Plaintext=PLAINTEXT)
+        == "with an explicit deny in a resource-based policy"
+    )
+    sealed = service.create_client().encrypt(KeyId=named, Plaintext=PLAINTEXT)["CiphertextBlob"]
+    assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAINTEXT
 
 
 def test_access_from_another_account_needs_both_policies(service: Service, register: Register) -> None:
     """The key policy and the caller's identity policy."""
     register(f"arn:aws:iam::{OTHER}:root")
     bob = register(f"arn:aws:iam::{OTHER}:user/bob", allow("Encrypt"))
-    root, user = (client(service, "key", arn) for arn in (f"arn:aws:iam::{OTHER}:root", bob))
-    own, shared = key_with(service), key_with(service, allow("Encrypt", "Decrypt", Principal={"AWS": OTHER}))
-    assert denied(user.encrypt, KeyId=own, Plaintext=PLAIN).startswith("because the resource does not exist")
-    sealed = user.encrypt(KeyId=shared, Plaintext=PLAIN)["CiphertextBlob"]
-    assert denied(user.decrypt, CiphertextBlob=sealed).startswith("because no identity-based policy allows")
-    assert root.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAIN
+    root, user = (create_principal_client(service, "key", arn) for arn in (f"arn:aws:iam::{OTHER}:root", bob))
+    own, shared = (
+        create_key_with_statements(service),
+        create_key_with_statements(service, allow("Encrypt", "Decrypt", Principal={"AWS": OTHER})),
+    )
+    assert get_denial_reason(user.encrypt, KeyId=own, Plaintext=PLAINTEXT).startswith(
+        "because the resource does not exist"
+    )
+    sealed = user.encrypt(KeyId=shared, Plaintext=PLAINTEXT)["CiphertextBlob"]
+    assert get_denial_reason(user.decrypt, CiphertextBlob=sealed).startswith("because no identity-based policy allows")
+    assert root.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAINTEXT
 
     theirs = root.create_key()["KeyMetadata"]
     assert [key["KeyArn"] for key in root.list_keys()["Keys"]] == [theirs["Arn"]]
     assert theirs["Arn"] not in {key["KeyArn"] for key in service.create_client().list_keys()["Keys"]}
-    assert denied(service.create_client().describe_key, KeyId=theirs["Arn"]).startswith(
+    assert get_denial_reason(service.create_client().describe_key, KeyId=theirs["Arn"]).startswith(
         "because the resource does not exist"
     )
 
@@ -129,18 +141,18 @@ def test_access_from_another_account_needs_both_policies(service: Service, regis
 def test_an_account_cannot_use_the_key_of_another_without_permission(service: Service, register: Register) -> None:
     """By the key's names, by a ciphertext or by a grant token."""
     register(f"arn:aws:iam::{THIRD}:root")
-    both = service.create_client(), client(service, "key", f"arn:aws:iam::{THIRD}:root")
+    both = service.create_client(), create_principal_client(service, "key", f"arn:aws:iam::{THIRD}:root")
     for owner, stranger in (both, both[::-1]):
         arn, own = (one.create_key()["KeyMetadata"]["Arn"] for one in (owner, stranger))
         place, _, key = arn.rpartition(":")
         alias = f"alias/of-{place[-12:]}"
         owner.create_alias(AliasName=alias, TargetKeyId=arn)
-        sealed = {"CiphertextBlob": owner.encrypt(KeyId=arn, Plaintext=PLAIN)["CiphertextBlob"]}
+        sealed = {"CiphertextBlob": owner.encrypt(KeyId=arn, Plaintext=PLAINTEXT)["CiphertextBlob"]}
         grant = owner.create_grant(
             KeyId=arn, GranteePrincipal=f"arn:aws:iam::{place[-12:]}:root", Operations=["Decrypt"]
         )
         names = (arn, key.removeprefix("key/"), alias, f"{place}:{alias}")
-        tried = [(stranger.encrypt, {"KeyId": name, "Plaintext": PLAIN}) for name in names]
+        tried = [(stranger.encrypt, {"KeyId": name, "Plaintext": PLAINTEXT}) for name in names]
         tried += [(stranger.decrypt, sealed), (stranger.decrypt, sealed | {"GrantTokens": [grant["GrantToken"]]})]
         tried += [(stranger.re_encrypt, sealed | {"DestinationKeyId": own})]
         for ask, members in tried:
@@ -151,25 +163,25 @@ def test_an_account_cannot_use_the_key_of_another_without_permission(service: Se
 def test_an_arn_with_the_wrong_account_names_no_key(service: Service, register: Register) -> None:
     """Whether or not the key exists elsewhere."""
     register(f"arn:aws:iam::{OTHER}:root")
-    root = client(service, "key", f"arn:aws:iam::{OTHER}:root")
-    key = key_with(service, allow("*", Principal={"AWS": OTHER}))
+    root = create_principal_client(service, "key", f"arn:aws:iam::{OTHER}:root")
+    key = create_key_with_statements(service, allow("*", Principal={"AWS": OTHER}))
     elsewhere = key.replace(ACCOUNT, OTHER)
     nobody = elsewhere[:-12] + "0" * 12
     for name, arn in ((key.rpartition("/")[2], elsewhere), (elsewhere, elsewhere), (nobody, nobody)):
         with pytest.raises(ClientError) as caught:
-            root.encrypt(KeyId=name, Plaintext=PLAIN)
+            root.encrypt(KeyId=name, Plaintext=PLAINTEXT)
         error = caught.value.response["Error"]
         assert (error["Code"], error["Message"]) == ("NotFoundException", f"Key '{arn}' does not exist")
-    sealed = root.encrypt(KeyId=key, Plaintext=PLAIN)["CiphertextBlob"]
-    assert root.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAIN
+    sealed = root.encrypt(KeyId=key, Plaintext=PLAINTEXT)["CiphertextBlob"]
+    assert root.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAINTEXT
 
 
 def test_a_new_user_with_an_old_name_gets_none_of_the_old_access(service: Service, register: Register) -> None:
     """Policies and grants still name the deleted user, by its unique id."""
     arn, owner = register("user/dora"), service.create_client()
-    key = key_with(service, allow("Encrypt", Principal={"AWS": arn}))
+    key = create_key_with_statements(service, allow("Encrypt", Principal={"AWS": arn}))
     owner.create_grant(KeyId=key, GranteePrincipal=arn, RetiringPrincipal=arn, Operations=["Decrypt"])
-    client(service, "key", "user/dora").encrypt(KeyId=key, Plaintext=PLAIN)
+    create_principal_client(service, "key", "user/dora").encrypt(KeyId=key, Plaintext=PLAINTEXT)
 
     def names() -> set[str]:
         policy = json.loads(owner.get_key_policy(KeyId=key)["Policy"])
@@ -178,11 +190,13 @@ def test_a_new_user_with_an_old_name_gets_none_of_the_old_access(service: Servic
 
     assert names() == {arn}
     assert owner.list_retirable_grants(RetiringPrincipal=arn)["Grants"] == owner.list_grants(KeyId=key)["Grants"]
-    (former,) = (one["unique_id"] for one in principal_command(service, "list", "--json") if one["arn"] == arn)
-    principal_command(service, "remove", "user/dora", "--json")
+    (former,) = (one["unique_id"] for one in run_principal_command(service, "list", "--json") if one["arn"] == arn)
+    run_principal_command(service, "remove", "user/dora", "--json")
     register("user/dora")
-    other = client(service, "key", "user/dora")
-    assert denied(other.encrypt, KeyId=key, Plaintext=PLAIN).startswith("because no identity-based policy allows")
+    other = create_principal_client(service, "key", "user/dora")
+    assert get_denial_reason(other.encrypt, KeyId=key, Plaintext=PLAINTEXT).startswith(
+        "because no identity-based policy allows"
+    )
     assert names() == {former}
     assert owner.list_retirable_grants(RetiringPrincipal=arn)["Grants"] == []
 
@@ -190,7 +204,11 @@ def test_a_new_user_with_an_old_name_gets_none_of_the_old_access(service: Servic
 def test_a_grant_gives_another_user_access(service: Service, register: Register) -> None:
     """Within its constraints, until it is retired or revoked."""
     grantee = register("user/grantee")
-    kms, owner, key = client(service, "key", "user/grantee"), service.create_client(), key_with(service)
+    kms, owner, key = (
+        create_principal_client(service, "key", "user/grantee"),
+        service.create_client(),
+        create_key_with_statements(service),
+    )
     context = {"department": "research"}
     grant = owner.create_grant(
         KeyId=key,
@@ -198,18 +216,18 @@ def test_a_grant_gives_another_user_access(service: Service, register: Register)
         Operations=["Encrypt", "RetireGrant", "CreateGrant"],
         Constraints={"EncryptionContextSubset": context},
     )
-    kms.encrypt(KeyId=key, Plaintext=PLAIN, EncryptionContext=context, GrantTokens=[grant["GrantToken"]])
-    assert "because no" in denied(kms.encrypt, KeyId=key, Plaintext=PLAIN)
+    kms.encrypt(KeyId=key, Plaintext=PLAINTEXT, EncryptionContext=context, GrantTokens=[grant["GrantToken"]])
+    assert "because no" in get_denial_reason(kms.encrypt, KeyId=key, Plaintext=PLAINTEXT)
     narrower = {"KeyId": key, "GranteePrincipal": grantee, "Constraints": {"EncryptionContextEquals": context}}
     kms.create_grant(Operations=["Encrypt"], **narrower)
-    assert "because no" in denied(kms.create_grant, Operations=["Decrypt"], **narrower)
+    assert "because no" in get_denial_reason(kms.create_grant, Operations=["Decrypt"], **narrower)
     kms.retire_grant(KeyId=key, GrantId=grant["GrantId"])
-    assert "because no" in denied(
+    assert "because no" in get_denial_reason(
         kms.retire_grant, KeyId=key, GrantId=owner.list_grants(KeyId=key)["Grants"][0]["GrantId"]
     )
 
 
-CIRCUMSTANCES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
+CONDITION_CASES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
     # sentence: a condition that holds for carol, and one that does not
     "the address that she asks from": (
         {"IpAddress": {"aws:SourceIp": "127.0.0.0/8"}},
@@ -234,20 +252,20 @@ CIRCUMSTANCES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
 }
 
 
-def test_conditions_of_the_request_decide(service: Service, register: Register) -> None:
+def test_policy_conditions_are_evaluated_against_the_request(service: Service, register: Register) -> None:
     """In the key policy, with the values from the proof."""
     carol = register("user/staff/carol", tags={"Team": "red"})
-    kms = client(service, "key", "user/staff/carol")
-    for sentence, (holds, fails) in CIRCUMSTANCES.items():
+    kms = create_principal_client(service, "key", "user/staff/carol")
+    for sentence, (holds, fails) in CONDITION_CASES.items():
         tags = [{"TagKey": "team", "TagValue": "red"}]
-        key = key_with(
+        key = create_key_with_statements(
             service,
             allow("Encrypt", Principal={"AWS": carol}, Condition=holds),
             allow("GenerateDataKey", Principal={"AWS": carol}, Condition=fails),
             Tags=tags,
         )
-        assert kms.encrypt(KeyId=key, Plaintext=PLAIN)["KeyId"] == key, sentence
-        assert "because no" in denied(kms.generate_data_key, KeyId=key, KeySpec="AES_256"), sentence
+        assert kms.encrypt(KeyId=key, Plaintext=PLAINTEXT)["KeyId"] == key, sentence
+        assert "because no" in get_denial_reason(kms.generate_data_key, KeyId=key, KeySpec="AES_256"), sentence
 
 
 def test_a_session_has_at_most_the_permissions_of_its_role(
@@ -256,16 +274,18 @@ def test_a_session_has_at_most_the_permissions_of_its_role(
     """Policies can name the role or the session, and test the time since multi-factor authentication."""
     role = register("role/payroll", allow("Encrypt", "DescribeKey"))
     recent = {"NumericLessThan": {"aws:MultiFactorAuthAge": "300"}}
-    key = key_with(service, allow("Decrypt", Principal={"AWS": role}, Condition=recent))
+    key = create_key_with_statements(service, allow("Decrypt", Principal={"AWS": role}, Condition=recent))
     narrow = tmp_path / "session.json"
-    narrow.write_text(document(allow("Encrypt", "Decrypt")))
-    nightly = client(service, "session", "role/payroll", "--name", "nightly", "--policy", str(narrow))
-    sealed = nightly.encrypt(KeyId=key, Plaintext=PLAIN)["CiphertextBlob"]
-    assert denied(nightly.describe_key, KeyId=key).startswith("because no session policy allows")
-    assert denied(nightly.decrypt, CiphertextBlob=sealed).startswith("because no identity-based policy allows")
-    person = client(service, "session", "role/payroll", "--name", "ada", "--mfa")
-    for blob in (sealed, person.encrypt(KeyId=key, Plaintext=PLAIN)["CiphertextBlob"]):
-        assert person.decrypt(CiphertextBlob=blob)["Plaintext"] == PLAIN
+    narrow.write_text(make_policy(allow("Encrypt", "Decrypt")))
+    nightly = create_principal_client(service, "session", "role/payroll", "--name", "nightly", "--policy", str(narrow))
+    sealed = nightly.encrypt(KeyId=key, Plaintext=PLAINTEXT)["CiphertextBlob"]
+    assert get_denial_reason(nightly.describe_key, KeyId=key).startswith("because no session policy allows")
+    assert get_denial_reason(nightly.decrypt, CiphertextBlob=sealed).startswith(
+        "because no identity-based policy allows"
+    )
+    person = create_principal_client(service, "session", "role/payroll", "--name", "ada", "--mfa")
+    for blob in (sealed, person.encrypt(KeyId=key, Plaintext=PLAINTEXT)["CiphertextBlob"]):
+        assert person.decrypt(CiphertextBlob=blob)["Plaintext"] == PLAINTEXT
     assert person.describe_key(KeyId=key)["KeyMetadata"]["Arn"] == key
 
 
@@ -284,10 +304,12 @@ def test_clients_open_sessions_with_credential_process(
 def test_get_caller_identity_needs_no_permission(service: Service, register: Register) -> None:
     """It returns the id that policies know as ``aws:userid``."""
     user, role = register("user/staff/eve"), register("role/reports", deny("*"))
-    identity_of_user = client(service, "key", "user/staff/eve", of="sts").get_caller_identity()
+    identity_of_user = create_principal_client(service, "key", "user/staff/eve", of="sts").get_caller_identity()
     assert (identity_of_user["Account"], identity_of_user["Arn"]) == (ACCOUNT, user)
     assert re.fullmatch("AIDA[A-Z2-7]{16}", identity_of_user["UserId"])
-    identity_of_session = client(service, "session", "role/reports", "--name", "weekly", of="sts").get_caller_identity()
+    identity_of_session = create_principal_client(
+        service, "session", "role/reports", "--name", "weekly", of="sts"
+    ).get_caller_identity()
     session = role.replace(":iam:", ":sts:").replace(":role/", ":assumed-role/") + "/weekly"
     assert (identity_of_session["Account"], identity_of_session["Arn"]) == (ACCOUNT, session)
     assert re.fullmatch("AROA[A-Z2-7]{16}:weekly", identity_of_session["UserId"])
@@ -298,24 +320,29 @@ def test_an_account_policy_applies_to_every_caller_of_the_account(service: Servi
     arn = f"arn:aws:iam::{LIMITED}:root"
     register(arn)
     register(user := f"arn:aws:iam::{LIMITED}:user/fay", allow("*"))
-    clients = root, _ = [client(service, "key", name) for name in (arn, user)]
-    everybody = document(of_account(LIMITED), allow("*", Principal="*"))
+    clients = root, _ = [create_principal_client(service, "key", name) for name in (arn, user)]
+    everybody = make_policy(make_delegation_statement(LIMITED), allow("*", Principal="*"))
     own = root.create_key(Policy=everybody)["KeyMetadata"]["Arn"]
-    keys = own, key_with(service, allow("*", Principal={"AWS": LIMITED}))
+    keys = own, create_key_with_statements(service, allow("*", Principal={"AWS": LIMITED}))
     for kms in clients:
-        assert refusal(kms) == ""
+        assert get_error_code(kms) == ""
         for key in keys:
-            kms.encrypt(KeyId=key, Plaintext=PLAIN)
+            kms.encrypt(KeyId=key, Plaintext=PLAINTEXT)
 
     register(arn, allow("*"), deny("Encrypt", "GenerateRandom"))
     put = time.monotonic()
-    while "" in {refusal(kms) for kms in clients}:
-        assert time.monotonic() < put + LIMIT
+    while "" in {get_error_code(kms) for kms in clients}:
+        assert time.monotonic() < put + PROPAGATION_TIMEOUT_SECONDS
     for kms in clients:
-        assert denied(kms.encrypt, KeyId=own, Plaintext=PLAIN) == "with an explicit deny in a service control policy"
-        assert denied(kms.encrypt, KeyId=keys[1], Plaintext=PLAIN).startswith("because the resource does not exist")
+        assert (
+            get_denial_reason(kms.encrypt, KeyId=own, Plaintext=PLAINTEXT)
+            == "with an explicit deny in a service control policy"
+        )
+        assert get_denial_reason(kms.encrypt, KeyId=keys[1], Plaintext=PLAINTEXT).startswith(
+            "because the resource does not exist"
+        )
         kms.describe_key(KeyId=own)
-    service.create_client().encrypt(KeyId=own, Plaintext=PLAIN)
+    service.create_client().encrypt(KeyId=own, Plaintext=PLAINTEXT)
 
 
 def test_managing_policies_and_using_keys_are_separate(service: Service, register: Register) -> None:
@@ -324,19 +351,24 @@ def test_managing_policies_and_using_keys_are_separate(service: Service, registe
     register(root, allow("*"), deny("Encrypt", "Decrypt", Condition={"ArnEquals": {"aws:PrincipalArn": keeper}}))
     register(keeper, allow("GetKeyPolicy", "PutKeyPolicy"))
     register(worker, allow("Encrypt", "Decrypt"))
-    key = client(service, "key", root).create_key()["KeyMetadata"]["KeyId"]
-    configures, uses = (client(service, "key", arn) for arn in (keeper, worker))
-    sealed = uses.encrypt(KeyId=key, Plaintext=PLAIN)["CiphertextBlob"]
+    key = create_principal_client(service, "key", root).create_key()["KeyMetadata"]["KeyId"]
+    configures, uses = (create_principal_client(service, "key", arn) for arn in (keeper, worker))
+    sealed = uses.encrypt(KeyId=key, Plaintext=PLAINTEXT)["CiphertextBlob"]
     for names_him in (False, True):
         named = [allow("*", Principal={"AWS": keeper})] if names_him else []
-        policy = document(of_account(SEPARATED), *named)
-        assert denied(uses.put_key_policy, KeyId=key, Policy=policy).startswith("because no identity-based policy")
+        policy = make_policy(make_delegation_statement(SEPARATED), *named)
+        assert get_denial_reason(uses.put_key_policy, KeyId=key, Policy=policy).startswith(
+            "because no identity-based policy"
+        )
         configures.put_key_policy(KeyId=key, Policy=policy)
-        assert denied(configures.decrypt, CiphertextBlob=sealed) == "with an explicit deny in a service control policy"
-    assert uses.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAIN
+        assert (
+            get_denial_reason(configures.decrypt, CiphertextBlob=sealed)
+            == "with an explicit deny in a service control policy"
+        )
+    assert uses.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAINTEXT
 
 
-def refusal(kms: Any) -> str:
+def get_error_code(kms: Any) -> str:
     """Return the name of the error for any request, or an empty string if the client is served."""
     try:
         kms.generate_random(NumberOfBytes=1)
@@ -348,10 +380,10 @@ def refusal(kms: Any) -> str:
 def test_a_deleted_user_is_refused(service: Service, register: Register) -> None:
     """Soon after the deletion, with the access key and with a session."""
     register("user/leaver", allow("GenerateRandom"))
-    clients = [client(service, kind, "user/leaver") for kind in ("key", "session")]
-    assert [refusal(kms) for kms in clients] == ["", ""]
-    principal_command(service, "remove", "user/leaver", "--json")
+    clients = [create_principal_client(service, kind, "user/leaver") for kind in ("key", "session")]
+    assert [get_error_code(kms) for kms in clients] == ["", ""]
+    run_principal_command(service, "remove", "user/leaver", "--json")
     struck = time.monotonic()
-    while "" in (refusals := {refusal(kms) for kms in clients}):
-        assert time.monotonic() < struck + LIMIT
+    while "" in (refusals := {get_error_code(kms) for kms in clients}):
+        assert time.monotonic() < struck + PROPAGATION_TIMEOUT_SECONDS
     assert refusals == {"UnrecognizedClientException"}

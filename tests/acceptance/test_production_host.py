@@ -14,18 +14,18 @@ from keystead.admin.client_model import write_model
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
-from tests.acceptance.service import Service, keystead, running_keystead
+from tests.acceptance.service import Service, run_keystead_command, running_keystead
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
-_SEES_THE_DOMAIN = {"Effect": "Allow", "Action": ["*", "keystead:DescribeDomain"], "Resource": "*"}
+_DESCRIBE_DOMAIN_STATEMENT = {"Effect": "Allow", "Action": ["*", "keystead:DescribeDomain"], "Resource": "*"}
 
 
 @pytest.fixture
 def database() -> Iterator[str]:
     """Return the URL of an empty database."""
     with running_server() as server:
-        yield server.url()
+        yield server.format_url()
 
 
 @pytest.fixture
@@ -43,17 +43,17 @@ def test_a_new_host_serves_clients(hosts: list[ProductionHost], database: str) -
     first, second = hosts
     keys = [str(first.root / name) for name in ("ada", "ben", "cy")]
     options = [*(part for key in keys for part in ("--operator-key", key)), "--name", "host-a", "--database", database]
-    report = first.make("init", *options, "--modules", "3")
+    report = first.provision("init", *options, "--modules", "3")
     assert report["operator_keys"] == keys
-    refused = keystead("init", *options, "--root", str(second.root))
+    refused = run_keystead_command("init", *options, "--root", str(second.root))
     assert "the keys of another Keystead installation" in refused.stderr
     assert not (second.state / INSTALL_STAGING_DIRECTORY).exists()
     first.start()
-    client = first.client(report)
+    client = first.create_client(report)
     key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     assert client.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
-    shown = keystead("domain", "show", "--data", report["data"]).stdout
+    shown = run_keystead_command("domain", "show", "--data", report["data"]).stdout
     assert all(f"host-a-module-{number} " in shown for number in (1, 2, 3))
     assert "host-a  may link" in shown
     assert "constitutional: 2 of (ada, ben, cy)" in " ".join(shown.split())
@@ -73,18 +73,18 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     """It has no access key of the root user in clear, whose old one opens what was encrypted before the loss."""
     lost, new = hosts
     key, backup = str(lost.root / "operator_key"), str(tmp_path / "keystead.backup")
-    report = lost.make("init", "--operator-key", key)
+    report = lost.provision("init", "--operator-key", key)
     lost.start()
-    client = lost.client(report)
+    client = lost.create_client(report)
     kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
     run_json_command("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
     lost.kill()
 
     run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
-    assert new.make("init", "--operator-key", key)["access_key_id"] is None
+    assert new.provision("init", "--operator-key", key)["access_key_id"] is None
     new.start()
-    assert retry_until_success(lambda: new.client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
+    assert retry_until_success(lambda: new.create_client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
 
     run_json_command("restore", backup, "--data", str(tmp_path / "restored"))
     with running_keystead(tmp_path / "restored") as service:
@@ -100,13 +100,13 @@ def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], datab
     (host, _), archive = hosts, hosts[0].root / "archive"
     archive.mkdir()
     key = ("--operator-key", str(host.root / "operator_key"))
-    report = host.make("init", *key, "--database", database, "--audit-archive", str(archive))
+    report = host.provision("init", *key, "--database", database, "--audit-archive", str(archive))
     host.start()
-    retry_until_success(host.client(report).create_key)
+    retry_until_success(host.create_client(report).create_key)
     host.kill()
     host.start(days=1)  # what was recorded before is old enough
     retry_until_success(lambda: next(archive.glob("*/*.log")).stat())
-    assert keystead("audit", "verify", "--data", report["data"], "--archive", str(archive)).returncode == 0
+    assert run_keystead_command("audit", "verify", "--data", report["data"], "--archive", str(archive)).returncode == 0
 
 
 @pytest.mark.xdist_group("storage")
@@ -121,42 +121,42 @@ def test_hosts_with_a_storage_service_serve_the_same_objects(
     behind = f"http://127.0.0.1:{json.loads(ports.read_text())[0]}"
     store = ("--object-store", behind, "--object-store-credentials", str(access))
     key = str(first.root / "operator_key")
-    report = first.make("init", "--operator-key", key, "--name", "host-a", "--database", database, *store)
+    report = first.provision("init", "--operator-key", key, "--name", "host-a", "--database", database, *store)
     first.start()
-    client = first.client(report, "s3")
+    client = first.create_client(report, "s3")
     retry_until_success(lambda: client.create_bucket(Bucket="on-two-hosts"))
     retry_until_success(
         lambda: client.put_object(Bucket="on-two-hosts", Key="kept", Body=b"content")
     )  # it needs the modules too
     invitation = str(first.root / "invitation.json")
     run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
-    joined = second.make("join", invitation, "--name", "host-b", "--address", second.address, *store)
+    joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *store)
     second.start()
     run_json_command("host", "accept", joined["application"], "--root", str(first.root))
     request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
-    assert keystead(*request, "add-host", joined["application"]).returncode == 0
-    other = second.client(report, "s3")
+    assert run_keystead_command(*request, "add-host", joined["application"]).returncode == 0
+    other = second.create_client(report, "s3")
     assert retry_until_success(lambda: other.get_object(Bucket="on-two-hosts", Key="kept"))["Body"].read() == b"content"
-    shown = keystead("domain", "show", "--data", report["data"]).stdout
+    shown = run_keystead_command("domain", "show", "--data", report["data"]).stdout
     assert "host-b-storage  may serve" in shown
 
 
-def end_a_session_from_another_host(first: ProductionHost, second: ProductionHost, report: dict[str, Any]) -> None:
+def revoke_session_from_another_host(first: ProductionHost, second: ProductionHost, report: dict[str, Any]) -> None:
     """Take a role at the second host, and have the first one delete the access key that it was taken with."""
 
     def credentials(made: dict[str, str]) -> dict[str, Any]:
         own = {"access_key_id": made["AccessKeyId"], "secret_access_key": made["SecretAccessKey"]}
         return report | own | {"session_token": made.get("SessionToken")}
 
-    iam = first.client(report, "iam")
+    iam = first.create_client(report, "iam")
     user = iam.create_user(UserName="ada")["User"]["Arn"]
-    assert "Set names in identity.toml" in keystead("status", "--data", str(first.state), "--json").stdout
+    assert "Set names in identity.toml" in run_keystead_command("status", "--data", str(first.state), "--json").stdout
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": user}, "Action": "sts:AssumeRole"}}
     role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     key = iam.create_access_key(UserName="ada")["AccessKey"]
-    sts = second.client(credentials(key), "sts")
+    sts = second.create_client(credentials(key), "sts")
     taken = retry_until_success(lambda: sts.assume_role(RoleArn=role, RoleSessionName="ada"))
-    session = second.client(credentials(taken["Credentials"]))
+    session = second.create_client(credentials(taken["Credentials"]))
 
     def require_refusal(code: str) -> None:
         with pytest.raises(ClientError) as refused:
@@ -181,30 +181,32 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(
     key = str(first.root / "operator_key")
     named = ("--name", "host-a", "--address", first.address)
     optional = ("--events", "--identity")
-    report = first.make("init", "--operator-key", key, *named, "--database", database, *optional)
+    report = first.provision("init", "--operator-key", key, *named, "--database", database, *optional)
     first.start()
-    client = first.client(report)
+    client = first.create_client(report)
     kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
 
     invitation = str(first.root / "invitation.json")
     run_json_command("host", "invite", invitation, "--root", str(first.root))
     two = ("--modules", "2")
-    joined = second.make("join", invitation, "--name", "host-b", "--address", second.address, *optional, *two)
+    joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *optional, *two)
     second.start()
     request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
     compared = ("--fingerprint", joined["host_fingerprint"])
-    assert keystead(*request, *compared, "add-host", joined["application"]).returncode == 0
+    assert run_keystead_command(*request, *compared, "add-host", joined["application"]).returncode == 0
 
-    other = second.client(report)
+    other = second.create_client(report)
     assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
-    members = json.loads(keystead("domain", "status", "--data", str(first.state), "--json").stdout)["modules"]
+    members = json.loads(run_keystead_command("domain", "status", "--data", str(first.state), "--json").stdout)[
+        "modules"
+    ]
     assert len(members) == 4
     retry_until_success(
         (second.root / "run" / "authentication" / "socket").stat
     )  # it has the key of the users' register
-    end_a_session_from_another_host(first, second, report)
-    auditor = second.client(report, "keystead")
+    revoke_session_from_another_host(first, second, report)
+    auditor = second.create_client(report, "keystead")
 
     def looked_up(away: int = 0) -> list[str]:
         """Return the names of the key's events, if so many modules are away."""
@@ -220,15 +222,19 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(
         assert sum(member["IsReachable"] for member in domain["Members"]) == reachable
 
     assert retry_until_success(looked_up) == ["Decrypt", "Encrypt", "CreateKey"]
-    (tmp_path / "account.json").write_text(json.dumps({"Statement": _SEES_THE_DOMAIN}))
+    (tmp_path / "account.json").write_text(json.dumps({"Statement": _DESCRIBE_DOMAIN_STATEMENT}))
     run_json_command("principal", "put", "root", "--policy", str(tmp_path / "account.json"), "--data", str(first.state))
     retry_until_success(lambda: described("SERVING", 4))
     first.kill()
     retry_until_success(lambda: described("UNREACHABLE", 2))
-    assert retry_until_success(second.client(report, "sts").get_caller_identity)["Account"] == report["account_id"]
+    assert (
+        retry_until_success(second.create_client(report, "sts").get_caller_identity)["Account"] == report["account_id"]
+    )
     assert retry_until_success(lambda: looked_up(away=2)) == ["Decrypt"]
     assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
     assert retry_until_success(other.create_key)["KeyMetadata"]["Enabled"]
     status = ("domain", "status", "--data", str(second.state), "--json")
-    shown = retry_until_success(lambda: json.loads(keystead(*status).stdout))  # from the coordinator that leads now
+    shown = retry_until_success(
+        lambda: json.loads(run_keystead_command(*status).stdout)
+    )  # from the coordinator that leads now
     assert (shown["version"], shown["waiting_for"]) == (2, ["host-a-module-1", "host-a-module-2"])

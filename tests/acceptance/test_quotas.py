@@ -6,7 +6,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.service import keystead, running_keystead
+from tests.acceptance.service import run_keystead_command, running_keystead
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,9 @@ def test_an_account_has_at_most_the_configured_number_of_keys(tmp_path: Path) ->
 
 def test_an_unknown_quota_is_refused_before_anything_starts(tmp_path: Path) -> None:
     """The error names it and the page that lists all quotas."""
-    refused = keystead("up", "--data", str(tmp_path / "data"), "--port", "0", "--request-quota", "Encrypt=5")
+    refused = run_keystead_command(
+        "up", "--data", str(tmp_path / "data"), "--port", "0", "--request-quota", "Encrypt=5"
+    )
     assert refused.returncode == ExitStatus.USAGE
     assert "there is no request quota Encrypt" in refused.stderr
     assert not (tmp_path / "data" / "installation.toml").exists()

@@ -14,7 +14,11 @@ from keystead.host.terminal import ExitStatus
 from keystead.services.storage import object_store
 from keystead.services.storage.store_products import ObjectStoreSoftware
 from tests.acceptance.invalid_s3_requests import check_invalid_requests
-from tests.acceptance.object_cleanup import Backend, check_amendments_follow_their_versions, check_uploads_leave_nothing
+from tests.acceptance.object_cleanup import (
+    Backend,
+    check_metadata_updates_follow_their_versions,
+    check_uploads_leave_nothing,
+)
 from tests.acceptance.radosgw import Gateway, running_radosgw
 from tests.acceptance.service import Service
 from tests.acceptance.storage_process import running_storage
@@ -52,10 +56,10 @@ def test_the_checks_find_those_faults_in_an_unknown_store(gateway: Gateway, monk
 def test_records_are_deleted_with_their_objects_and_uploads(storage: Service, gateway: Gateway) -> None:
     with running_storage(storage.data, gateway) as process:
         backend = Backend(gateway.url, gateway.credentials)
-        check_amendments_follow_their_versions(process.s3(), backend)
-        check_uploads_leave_nothing(process.s3(), backend)
+        check_metadata_updates_follow_their_versions(process.create_s3_client(), backend)
+        check_uploads_leave_nothing(process.create_s3_client(), backend)
 
 
 def test_invalid_requests_get_the_errors_of_amazon_s3(storage: Service, gateway: Gateway) -> None:
     with running_storage(storage.data, gateway) as process:
-        check_invalid_requests(process.s3())
+        check_invalid_requests(process.create_s3_client())

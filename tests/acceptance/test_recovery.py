@@ -12,10 +12,16 @@ from keystead.core.domain.state import DomainState, MemberRole, SealingKeyStatus
 from keystead.core.protocols.coordination import RotationAction
 from keystead.identifiers import ModuleId
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.service import SHREDDABLE_POLICY, Service, call_extension_operation, keystead, running_keystead
+from tests.acceptance.service import (
+    SHREDDABLE_POLICY,
+    Service,
+    call_extension_operation,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.acceptance.service_processes import ServiceProcesses, running_services
-from tests.acceptance.test_backup import opened, sealed
-from tests.acceptance.test_chaos import family_of
+from tests.acceptance.test_backup import create_key_and_ciphertext, decrypt
+from tests.acceptance.test_chaos import list_process_tree
 
 pytestmark = pytest.mark.slow
 
@@ -28,47 +34,49 @@ class Operator:
         self.data = data
         (folder / "passphrase").write_text("six words that dice have chosen\n")
 
-    def done(self, *arguments: object) -> str:
+    def run_successfully(self, *arguments: object) -> str:
         """Return the output of a command, which must succeed."""
-        ended = keystead(*map(str, arguments))
+        ended = run_keystead_command(*map(str, arguments))
         assert ended.returncode == 0, (arguments, ended.stdout, ended.stderr)
         return ended.stdout
 
-    def recovery(self, word: str, *arguments: object) -> Path:
+    def run_recovery_command(self, word: str, *arguments: object) -> Path:
         """Run a command of the recovery member, and return the file that it writes."""
         output = self.folder / f"recovery.{word}"
         medium = (self.folder / "medium", "--passphrase-file", self.folder / "passphrase")
-        self.done("recovery", word, *medium, "--data", self.data, "--output", output, *arguments)
+        self.run_successfully("recovery", word, *medium, "--data", self.data, "--output", output, *arguments)
         return output
 
     def change(self, *words: object) -> None:
         """Request, sign and install a change."""
         key = self.data / "operator" / "operator_key"
-        self.done("domain", "request", "--data", self.data, "--sign-with", key, *words)
+        self.run_successfully("domain", "request", "--data", self.data, "--sign-with", key, *words)
 
     def admit(self) -> None:
         """Create a recovery member and add it to the domain."""
-        self.change("add-module", "recovery", f"file:{self.recovery('make')}", "--offline")
+        self.change("add-module", "recovery", f"file:{self.run_recovery_command('make')}", "--offline")
 
     def recover(self, number: int) -> list[str]:
         """Write, sign and install the next request of a recovery, and return the modules that join."""
         request = self.folder / f"{number}-recover.request"
-        self.done("recovery", "begin", "--data", self.data, "--output", request)
-        self.done("operator", "sign", request, "--key", self.data / "operator" / "operator_key")
-        self.done("operator", "gather", request, f"{request}.sig", "--data", self.data)
+        self.run_successfully("recovery", "begin", "--data", self.data, "--output", request)
+        self.run_successfully("operator", "sign", request, "--key", self.data / "operator" / "operator_key")
+        self.run_successfully("operator", "gather", request, f"{request}.sig", "--data", self.data)
         medium = (self.folder / "medium", "--passphrase-file", self.folder / "passphrase")
-        report = self.done("recovery", "finish", f"{request}.approved", *medium, "--data", self.data, "--json")
+        report = self.run_successfully(
+            "recovery", "finish", f"{request}.approved", *medium, "--data", self.data, "--json"
+        )
         modules: list[str] = json.loads(report)["modules"]
         return modules
 
-    def state(self) -> DomainState:
+    def read_state(self) -> DomainState:
         """Return the domain state that the documents prove."""
         return read_domain(DomainDocumentLocation(data=self.data)).state
 
 
-def lose(service: Service) -> None:
+def destroy_host(service: Service) -> None:
     """Kill every process at once, and delete the host's data."""
-    for process in (family := family_of(service)):
+    for process in (family := list_process_tree(service)):
         process.kill()
     psutil.wait_procs(family[1:], timeout=10)
     shutil.rmtree(service.data)
@@ -84,22 +92,24 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
     backup = tmp_path / "keystead.backup"
     with running_keystead(operator.data) as service:
         operator.admit()
-        assert keystead("domain", "status", "--data", str(operator.data)).returncode == 0  # nobody waits for it
+        assert (
+            run_keystead_command("domain", "status", "--data", str(operator.data)).returncode == 0
+        )  # nobody waits for it
         for module in ("module-1", "module-2", "recovery"):
             operator.change("set-attributes", module, "place=frankfurt")
         operator.change("demand-attributes", "modules", "place=frankfurt")
-        key, ciphertext = sealed(service)
-        operator.done("backup", "--data", operator.data, "--to", backup)
-        lose(service)
+        key, ciphertext = create_key_and_ciphertext(service)
+        operator.run_successfully("backup", "--data", operator.data, "--to", backup)
+        destroy_host(service)
     operator.data = tmp_path / "restored"
-    operator.done("restore", backup, "--data", operator.data)
+    operator.run_successfully("restore", backup, "--data", operator.data)
     assert [operator.recover(number) for number in range(3)] == [[], [], ["module-3", "module-4"]]
     with running_keystead(operator.data) as service:
-        assert opened(service, ciphertext) == b"before the loss"
+        assert decrypt(service, ciphertext) == b"before the loss"
         assert service.create_client().encrypt(KeyId=key, Plaintext=b"after it")["KeyId"].endswith(key)
         operator.change("recover", "module-3", "module-4", "--offline", "recovery")
-        assert keystead("domain", "status", "--data", str(operator.data)).returncode == 0
-        state = operator.state()
+        assert run_keystead_command("domain", "status", "--data", str(operator.data)).returncode == 0
+        state = operator.read_state()
         assert {one.name: one.role for one in state.members} == {
             "module-3": MemberRole.ACTIVE, "module-4": MemberRole.ACTIVE, "recovery": MemberRole.RECOVERY,
         }  # fmt: skip
@@ -109,10 +119,10 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
         )  # of the lost modules, whose sealing keys may still exist
         assert set(fates.values()) == {SealingKeyStatus.HOLDS}
         operator.change("add-domain-key")
-        assert opened(service, ciphertext) == b"before the loss"
+        assert decrypt(service, ciphertext) == b"before the loss"
 
 
-def shredding(roles: ServiceProcesses, key: str, operation: str = "DescribeShredding") -> str:
+def fetch_shredding_status(roles: ServiceProcesses, key: str, operation: str = "DescribeShredding") -> str:
     """Return the shredding status of a key, or that after an operation."""
     roles.restart_front_end()
     answer = call_extension_operation(f"http://127.0.0.1:{roles.port}", roles.environment, operation, {"KeyId": key})
@@ -124,22 +134,22 @@ def test_shredding_waits_for_the_recovery_member(tmp_path: Path) -> None:
     """A dropped domain key is gone only after the recovery member has replaced its sealing key."""
     with running_services(tmp_path / "data", rotation_settle=0) as roles:
         operator, domain_operator = Operator(tmp_path, roles.data), DomainOperator(roles)
-        domain_operator.keep_retired_for(0)
+        domain_operator.set_min_retirement_time(0)
         operator.admit()
         key = roles.create_client().create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["KeyId"]
-        assert shredding(roles, key, "ShredKey") == "SHRED_PENDING"
-        domain_operator.order(RotationAction.BEGIN)
+        assert fetch_shredding_status(roles, key, "ShredKey") == "SHRED_PENDING"
+        domain_operator.send_command(RotationAction.BEGIN)
         domain_operator.wait_for_stage("retired")
-        domain_operator.order(RotationAction.WAIVE_BACKUP)
-        (old,) = domain_operator.status().old
+        domain_operator.send_command(RotationAction.WAIVE_BACKUP)
+        (old,) = domain_operator.read_rotation_status().old
         operator.change("drop-domain-key", old.hex())
-        assert shredding(roles, key) == "SHRED_PENDING"
-        operator.change("renew-holder", f"file:{operator.recovery('offer')}")
-        assert shredding(roles, key) == "SHRED_PENDING"
-        operator.change("record-destruction", f"file:{operator.recovery('attest')}")
-        assert shredding(roles, key) == "SHRED_COMPLETE"
+        assert fetch_shredding_status(roles, key) == "SHRED_PENDING"
+        operator.change("renew-holder", f"file:{operator.run_recovery_command('offer')}")
+        assert fetch_shredding_status(roles, key) == "SHRED_PENDING"
+        operator.change("record-destruction", f"file:{operator.run_recovery_command('attest')}")
+        assert fetch_shredding_status(roles, key) == "SHRED_COMPLETE"
         receipt = tmp_path / "shredded.receipt"
-        operator.done("shred", "receipt", key, "--data", roles.data, "--output", receipt)
-        verified = json.loads(operator.done("shred", "verify", receipt, "--json", "--data", roles.data))
+        operator.run_successfully("shred", "receipt", key, "--data", roles.data, "--output", receipt)
+        verified = json.loads(operator.run_successfully("shred", "verify", receipt, "--json", "--data", roles.data))
         assert verified["outstanding"] == []
         assert any("recovery" in holder and "destroyed" in holder for holder in verified["holders"])

@@ -14,8 +14,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.acceptance.service import (
     SHREDDABLE_POLICY,
     call_extension_operation,
-    keystead,
     read_status_json,
+    run_keystead_command,
     running_keystead,
 )
 
@@ -25,7 +25,7 @@ NEAR, FAR, LATER = "eu-central-1", "us-west-2", "ap-south-1"
 REPLICATION_TIMEOUT_SECONDS = 60.0
 
 
-def domain_of(data: Path) -> str:
+def read_domain_id(data: Path) -> str:
     """Return the domain id in a region's directory."""
     return str(read_status_json(data)["domain"]["id"])
 
@@ -37,7 +37,7 @@ def test_a_key_is_created_in_the_region_of_the_signature(tmp_path: Path) -> None
         near, far = service.create_client(NEAR), service.create_client(FAR)
         arns = {one.meta.region_name: one.create_key()["KeyMetadata"]["Arn"] for one in (near, far)}
         assert {region: arn.split(":")[3] for region, arn in arns.items()} == {NEAR: NEAR, FAR: FAR}
-        sealed = {one.meta.region_name: _encrypted(one, arns) for one in (near, far)}
+        sealed = {one.meta.region_name: _encrypt_region_name(one, arns) for one in (near, far)}
         assert [key["KeyArn"] for key in far.list_keys()["Keys"]] == [arns[FAR]]
         for one, arn in ((far, arns[NEAR]), (near, arns[FAR])):
             with pytest.raises(ClientError, match=r"NotFoundException|InvalidArnException"):
@@ -49,7 +49,7 @@ def test_a_key_is_created_in_the_region_of_the_signature(tmp_path: Path) -> None
         with pytest.raises(ClientError, match=r"InvalidSignatureException|UnrecognizedClientException"):
             service.create_client(LATER).list_keys()
         further = data / "regions" / FAR
-        assert domain_of(data) != domain_of(further)
+        assert read_domain_id(data) != read_domain_id(further)
         assert read_status_json(data)["further_regions"] == [FAR]
     # A region that comes later leaves what was there as it was.
     with running_keystead(data, "--region", NEAR, "--region", LATER) as service:
@@ -58,26 +58,26 @@ def test_a_key_is_created_in_the_region_of_the_signature(tmp_path: Path) -> None
         assert service.create_client(LATER).list_keys()["Keys"] == []
         made = service.create_client(LATER).create_key()["KeyMetadata"]["Arn"]
         assert made.split(":")[3] == LATER
-        response = keystead("env", "--data", str(data / "regions" / LATER)).stdout
+        response = run_keystead_command("env", "--data", str(data / "regions" / LATER)).stdout
         assert f"export AWS_DEFAULT_REGION={LATER}" in response
 
 
-def _encrypted(one: Any, arns: dict[str, str]) -> bytes:
+def _encrypt_region_name(one: Any, arns: dict[str, str]) -> bytes:
     region = one.meta.region_name
     blob: bytes = one.encrypt(KeyId=arns[region], Plaintext=region.encode())["CiphertextBlob"]
     return blob
 
 
-def test_each_region_is_governed_separately(tmp_path: Path) -> None:
+def test_each_region_is_administered_separately(tmp_path: Path) -> None:
     """With the usual commands in its own directory. A module removed from one region stays in the other."""
     data = tmp_path / "data"
     with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
         near, far = service.create_client(NEAR), service.create_client(FAR)
         key = near.create_key()["KeyMetadata"]["Arn"]
         blob = near.encrypt(KeyId=key, Plaintext=b"near")["CiphertextBlob"]
-        domain = keystead("domain", "status", "--json", "--data", str(data / "regions" / FAR))
+        domain = run_keystead_command("domain", "status", "--json", "--data", str(data / "regions" / FAR))
         assert json.loads(domain.stdout)["version"] == 1
-        ended = keystead(
+        ended = run_keystead_command(
             "module",
             "remove",
             "module-2",
@@ -104,8 +104,8 @@ def test_related_keys_agree_after_the_front_end_was_killed_during_rotations(tmp_
         blobs = [near.encrypt(KeyId=key, Plaintext=b"0")["CiphertextBlob"]]
         for rotations in range(1, 4):
             near.rotate_key_on_demand(KeyId=key)
-            service.role("cryptography").kill()
-            wait_until(partial(_rotated, (near, far), key, rotations))
+            service.find_process("cryptography").kill()
+            wait_until(partial(_has_rotation_count, (near, far), key, rotations))
             blobs += [one.encrypt(KeyId=key, Plaintext=b"0")["CiphertextBlob"] for one in (near, far)]
     with running_keystead(data) as service:
         for region in (NEAR, FAR):
@@ -135,7 +135,7 @@ def test_a_replica_can_be_shredded_after_its_primary_region_was_lost(tmp_path: P
         wait_until(lambda: response("DescribeShredding", {"KeyId": key}).get("GivenUpRegion") == FAR)
 
 
-def _rotated(clients: tuple[Any, ...], key: str, rotations: int) -> bool:
+def _has_rotation_count(clients: tuple[Any, ...], key: str, rotations: int) -> bool:
     return {len(one.list_key_rotations(KeyId=key)["Rotations"]) for one in clients} == {rotations}
 
 

@@ -61,7 +61,7 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def signed(dist: Path, tmp_path: Path) -> Path:
+def signed_release(dist: Path, tmp_path: Path) -> Path:
     """Return a signed copy of the release. Its parent directory is the home of the signer and of the user."""
     shutil.copytree(dist, tmp_path / "dist")
     result = run_in_shell(f"{CREATE_THROWAWAY_KEY} && {SIGN}", tmp_path, tmp_path)
@@ -121,8 +121,8 @@ def test_the_sbom_is_valid_and_lists_the_locked_packages(dist: Path) -> None:
 
 
 @pytest.mark.parametrize(("omit", "count"), [("true", 4), ("rm *.tar.gz *.tgz *.json", 1)], ids=["all", "wheel"])
-def test_signed_files_are_verified(signed: Path, omit: str, count: int) -> None:
-    result = run_in_shell(f"{omit}\n{VERIFY}", signed, signed.parent)
+def test_signed_files_are_verified(signed_release: Path, omit: str, count: int) -> None:
+    result = run_in_shell(f"{omit}\n{VERIFY}", signed_release, signed_release.parent)
     assert result.returncode == 0, result.stderr
     assert result.stdout.count(": OK\n") == count
 
@@ -139,8 +139,8 @@ def test_signed_files_are_verified(signed: Path, omit: str, count: int) -> None:
         pytest.param(f"rm SHA256SUMS.sig && (cd .. && {SIGN.replace('keystead-release', 'git')})", id="other purpose"),
     ],
 )
-def test_a_changed_release_is_rejected(signed: Path, change: str) -> None:
-    assert run_in_shell(change, signed, signed.parent).returncode == 0
-    result = run_in_shell(VERIFY, signed, signed.parent)
+def test_a_changed_release_is_rejected(signed_release: Path, change: str) -> None:
+    assert run_in_shell(change, signed_release, signed_release.parent).returncode == 0
+    result = run_in_shell(VERIFY, signed_release, signed_release.parent)
     assert result.returncode != 0
     assert ".whl: OK" not in result.stdout

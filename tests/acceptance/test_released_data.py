@@ -20,7 +20,14 @@ from tests.acceptance.released import (
     find_differences,
     run_successfully,
 )
-from tests.acceptance.service import ON_POSTGRESQL, REPOSITORY, Service, keystead, only_sqlite, running_keystead
+from tests.acceptance.service import (
+    ON_POSTGRESQL,
+    REPOSITORY,
+    Service,
+    only_sqlite,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.postgresql import running_server
 from tests.simulators.soft_hsm import LIBRARY
 
@@ -28,8 +35,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 RELEASES = REPOSITORY / "tests" / "releases"
 SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished")
-WITH_RECOVERY = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
-SHIFTED_CLOCK = """
+RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
+SHIFTED_CLOCK_SCRIPT = """
 import time
 
 def shift(read, offset):
@@ -46,14 +53,14 @@ def released(request: pytest.FixtureRequest, tmp_path: Path) -> ReleasedInstalla
     return ReleasedInstallation(request.param, tmp_path)
 
 
-def of_each(*archives: Path) -> pytest.MarkDecorator:
+def parametrize_archives(*archives: Path) -> pytest.MarkDecorator:
     """Run a test once for each archive."""
     names = [f"{archive.parent.name}-{archive.name.partition('.')[0]}" for archive in archives]
     return pytest.mark.parametrize("released", archives, ids=names, indirect=True)
 
 
 @contextmanager
-def served(
+def run_service(
     released: ReleasedInstallation, data: Path | None = None, environment: Mapping[str, str] | None = None
 ) -> Iterator[Service]:
     """Run a service on the installation's data, or on that which was made of it."""
@@ -63,12 +70,12 @@ def served(
         yield service
 
 
-def form(answer: Any) -> Any:
+def describe_structure(answer: Any) -> Any:
     """Return the members of an answer with their types; for a list, those of its first entry."""
     if isinstance(answer, dict):
-        return {name: form(value) for name, value in answer.items()}
+        return {name: describe_structure(value) for name, value in answer.items()}
     if isinstance(answer, list):
-        return {"entries": form(answer[0])} if answer else {}
+        return {"entries": describe_structure(answer[0])} if answer else {}
     return type(answer).__name__
 
 
@@ -77,19 +84,21 @@ def assert_commands_have_the_same_output(release: Path, data: Path) -> None:
     for command, then in json.loads((release / "answers.json").read_text()).items():
         if ON_POSTGRESQL and command == "env":
             then.pop("AWS_ENDPOINT_URL_S3", None)  # these installations run no storage service
-        ended = keystead(*command.split(), "--data", str(data), "--json")
+        ended = run_keystead_command(*command.split(), "--data", str(data), "--json")
         assert ended.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, ended.stderr
         now = json.loads(ended.stdout.partition("\n{")[0])
-        assert list(find_differences(form(then), form(now), command)) == []
+        assert list(find_differences(describe_structure(then), describe_structure(now), command)) == []
 
 
-@of_each(*[archive for name in SINGLE_HOST_ARCHIVES for archive in sorted(RELEASES.glob(f"*/{name}.tar.xz"))])
+@parametrize_archives(
+    *[archive for name in SINGLE_HOST_ARCHIVES for archive in sorted(RELEASES.glob(f"*/{name}.tar.xz"))]
+)
 def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None:
     """With keys, users, domain documents, shredded and suspended keys, and audit trails."""
     if ON_POSTGRESQL:
         released.omit_objects()  # the installation is moved there, and its objects are not
     assert_audit_trails_are_intact(released)
-    with served(released) as service:
+    with run_service(released) as service:
         assert_complete(released, service)
         for receipt in released.folder.glob("*.receipt"):
             run_successfully("shred", "verify", receipt, "--data", released.data)
@@ -99,7 +108,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     assert_audit_trails_are_intact(released)
 
 
-@of_each(*sorted(RELEASES.glob("*/installation.tar.xz")))
+@parametrize_archives(*sorted(RELEASES.glob("*/installation.tar.xz")))
 def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     """The backups of all regions together restore the whole installation."""
     released.omit_objects()
@@ -107,11 +116,11 @@ def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     for name, region in sorted(released.then["backups"].items(), key=lambda backup: backup[1]):
         run_successfully("backup", "verify", released.folder / name)
         run_successfully("restore", released.folder / name, "--data", released.folder / "restored" / region)
-    with served(released, released.folder / "restored") as service:
+    with run_service(released, released.folder / "restored") as service:
         assert_complete(released, service)
 
 
-@of_each(RELEASES / "3" / "installation.tar.xz")
+@parametrize_archives(RELEASES / "3" / "installation.tar.xz")
 def test_released_temporary_credentials_keep_their_state(
     released: ReleasedInstallation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,7 +128,7 @@ def test_released_temporary_credentials_keep_their_state(
     offset_seconds = int(released.then["temporary_at"] - time.time())
     clock = released.folder / "clock"
     clock.mkdir()
-    (clock / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_seconds=offset_seconds))
+    (clock / "sitecustomize.py").write_text(SHIFTED_CLOCK_SCRIPT.format(offset_seconds=offset_seconds))
     monkeypatch.setattr(
         botocore.auth, "get_current_datetime", lambda: datetime.fromtimestamp(time.time() + offset_seconds, UTC)
     )
@@ -129,7 +138,7 @@ def test_released_temporary_credentials_keep_their_state(
         assert_responses_are_unchanged(released, service, released.then["temporary"])
 
 
-@of_each(*WITH_RECOVERY)
+@parametrize_archives(*RECOVERY_ARCHIVES)
 def test_a_released_recovery_member_works(released: ReleasedInstallation) -> None:
     """Its medium and a backup without root slots give the region's keys to new modules."""
     recovery, data, request = released.then["recovery"], released.folder / "recovered", released.folder / "request"
@@ -143,19 +152,19 @@ def test_a_released_recovery_member_works(released: ReleasedInstallation) -> Non
     for kind in ("calls", "signatures", "later"):
         released.then[kind] = [one for one in released.then[kind] if one["region"] == region]
     released.then["keys"] = {region: released.then["keys"][region]}
-    with served(released, data) as service:
+    with run_service(released, data) as service:
         assert_complete(released, service, by_new_modules=True)
 
 
-@of_each(*sorted(RELEASES.glob("*/objects.tar.xz")))
+@parametrize_archives(*sorted(RELEASES.glob("*/objects.tar.xz")))
 @only_sqlite("the installation is moved there, and its objects are not")
 def test_released_objects_are_read(released: ReleasedInstallation) -> None:
     """With versions, tags, locks, parts, and bucket policies."""
-    with served(released) as service:
+    with run_service(released) as service:
         assert_complete(released, service)
 
 
-@of_each(*sorted(RELEASES.glob("*/devices.tar.xz")))
+@parametrize_archives(*sorted(RELEASES.glob("*/devices.tar.xz")))
 def test_keys_in_released_devices_work(released: ReleasedInstallation) -> None:
     """The modules' root secrets, domain keys, and customers' keys are in tokens of SoftHSM."""
     for device in released.data.glob("module-*/device.toml"):
@@ -163,18 +172,18 @@ def test_keys_in_released_devices_work(released: ReleasedInstallation) -> None:
         device.write_text(text)
     configuration = released.folder / "softhsm2.conf"
     configuration.write_text(f"directories.tokendir = {released.folder / 'tokens'}\nlog.level = ERROR\n")
-    with served(released, environment={"SOFTHSM2_CONF": str(configuration)}) as service:
+    with run_service(released, environment={"SOFTHSM2_CONF": str(configuration)}) as service:
         assert_complete(released, service)
 
 
-@of_each(*sorted(RELEASES.glob("*/database.tar.xz")))
+@parametrize_archives(*sorted(RELEASES.glob("*/database.tar.xz")))
 def test_a_released_database_is_used(released: ReleasedInstallation) -> None:
     """Keys and users are in PostgreSQL."""
     with running_server() as server:
-        database = server.new_database()
+        database = server.create_database()
         server.load(database, released.folder / "dump.sql")
         installation = released.data / "installation.toml"
         text = installation.read_text().replace("/keystead?host=FOLDER", f"/{database}?host={server.directory}")
         installation.write_text(text)
-        with served(released) as service:
+        with run_service(released) as service:
             assert_complete(released, service)

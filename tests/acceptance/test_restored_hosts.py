@@ -10,7 +10,7 @@ import pytest
 
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
-from tests.acceptance.service import keystead
+from tests.acceptance.service import run_keystead_command
 from tests.effort import choose_repetitions
 from tests.postgresql import running_server
 
@@ -27,22 +27,24 @@ def hosts() -> Iterator[list[ProductionHost]]:
         yield made
 
 
-def sealed(host: ProductionHost, report: dict[str, Any]) -> bytes:
+def encrypt_with_new_key(host: ProductionHost, report: dict[str, Any]) -> bytes:
     """Return a ciphertext under a new key."""
-    key = retry_until_success(host.client(report).create_key)["KeyMetadata"]["KeyId"]
-    ciphertext: bytes = host.client(report).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
+    key = retry_until_success(host.create_client(report).create_key)["KeyMetadata"]["KeyId"]
+    ciphertext: bytes = host.create_client(report).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     return ciphertext
 
 
-def opened(host: ProductionHost, report: dict[str, Any], ciphertext: bytes) -> bytes:
+def decrypt_when_serving(host: ProductionHost, report: dict[str, Any], ciphertext: bytes) -> bytes:
     """Return the plaintext, once the host serves."""
-    plaintext: bytes = retry_until_success(lambda: host.client(report).decrypt(CiphertextBlob=ciphertext))["Plaintext"]
+    plaintext: bytes = retry_until_success(lambda: host.create_client(report).decrypt(CiphertextBlob=ciphertext))[
+        "Plaintext"
+    ]
     return plaintext
 
 
-def done(*command: str) -> None:
+def run_successfully(*command: str) -> None:
     """Run a command, which must succeed."""
-    ended = keystead(*command)
+    ended = run_keystead_command(*command)
     assert ended.returncode == 0, (command, ended.stderr)
 
 
@@ -52,26 +54,28 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
     key, backup = str(first.root / "operator_key"), str(first.root / "keystead.backup")
     with running_server() as server:
         begun = ("init", "--operator-key", key, "--name", "host-a")
-        report = first.make(*begun, "--database", server.url())
+        report = first.provision(*begun, "--database", server.format_url())
         first.start()
         invitation = str(first.root / "invitation.json")
         run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
-        joined = second.make("join", invitation, "--name", "host-b", "--address", second.address)
+        joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address)
         second.start()
         run_json_command("host", "accept", joined["application"], "--root", str(first.root))
-        done("domain", "request", "--data", str(first.state), "--sign-with", key, "add-host", joined["application"])
-        ciphertext = sealed(second, report)
+        run_successfully(
+            "domain", "request", "--data", str(first.state), "--sign-with", key, "add-host", joined["application"]
+        )
+        ciphertext = encrypt_with_new_key(second, report)
         run_json_command("backup", "--data", str(first.state), "--to", backup, "--with-root-slots")
         first.kill()
         second.kill()
 
         run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
-        new.make(*begun, "--database", server.url(server.new_database()))
+        new.provision(*begun, "--database", server.format_url(server.create_database()))
         new.start()
-        assert opened(new, report, ciphertext) == b"kept"
+        assert decrypt_when_serving(new, report, ciphertext) == b"kept"
         left = ("host-a-module-1", "host-a-module-2")
-        done("domain", "request", "--data", str(new.state), "--sign-with", key, "recover", *left)
-        sealed(new, report)
+        run_successfully("domain", "request", "--data", str(new.state), "--sign-with", key, "recover", *left)
+        encrypt_with_new_key(new, report)
 
 
 def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[ProductionHost], tmp_path: Path) -> None:
@@ -80,22 +84,22 @@ def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[Producti
     key, backup = str(lost.root / "operator_key"), str(tmp_path / "keystead.backup")
     (tmp_path / "passphrase").write_text("six words that dice have chosen")
     medium = (str(tmp_path / "medium"), "--passphrase-file", str(tmp_path / "passphrase"))
-    report = lost.make("init", "--operator-key", key)
+    report = lost.provision("init", "--operator-key", key)
     lost.start()
     identity, request = str(tmp_path / "recovery.identity"), str(tmp_path / "recover.request")
-    ciphertext = sealed(lost, report)
-    done("recovery", "make", *medium, "--data", str(lost.state), "--output", identity)
+    ciphertext = encrypt_with_new_key(lost, report)
+    run_successfully("recovery", "make", *medium, "--data", str(lost.state), "--output", identity)
     sign = ("domain", "request", "--data", str(lost.state), "--sign-with", key)
-    done(*sign, "add-module", "recovery", f"file:{identity}", "--offline")
+    run_successfully(*sign, "add-module", "recovery", f"file:{identity}", "--offline")
     run_json_command("backup", "--data", str(lost.state), "--to", backup)
     lost.kill()
 
     data = ("--data", str(new.state / INSTALL_STAGING_DIRECTORY))
     run_json_command("restore", backup, *data)
-    done("recovery", "begin", *data, "--output", request)
-    done("operator", "sign", request, "--key", key)
-    done("operator", "gather", request, f"{request}.sig", *data)
-    done("recovery", "finish", f"{request}.approved", *medium, *data)
-    new.make("init", "--operator-key", key)
+    run_successfully("recovery", "begin", *data, "--output", request)
+    run_successfully("operator", "sign", request, "--key", key)
+    run_successfully("operator", "gather", request, f"{request}.sig", *data)
+    run_successfully("recovery", "finish", f"{request}.approved", *medium, *data)
+    new.provision("init", "--operator-key", key)
     new.start()
-    assert opened(new, report, ciphertext) == b"kept"
+    assert decrypt_when_serving(new, report, ciphertext) == b"kept"

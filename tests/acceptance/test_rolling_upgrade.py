@@ -28,13 +28,13 @@ from tests.acceptance.service import REPOSITORY, only_sqlite
 
 RELEASE = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz")).parent
 REGION = "us-east-1"
-ORDER = ("coordinator", "authentication", "cryptography", "module-1", "module-2")
+UPGRADE_ORDER = ("coordinator", "authentication", "cryptography", "module-1", "module-2")
 """As ``docs/how-to/upgrade.md`` says; the way back is the reverse."""
 RESTART_TIMEOUT_SECONDS = 60.0
 MODULES = ["unix:run/module-1.sock", "unix:run/module-2.sock"]
 
 
-def configurations(domain: str, listener: int) -> dict[str, str]:
+def make_configurations(domain: str, listener: int) -> dict[str, str]:
     """Return the configuration files of all roles, as the last release accepts them."""
     known = f'"region" = "{REGION}", "domain_directory" = "domain", "domain" = "{domain}", "modules" = {MODULES}'
     module = 'name = "{0}"\ndirectory = "{0}"\nlisten = "unix:run/{0}.sock"\npin = "{0}/pin"\n'
@@ -68,7 +68,7 @@ class Installation:
         installed = tomllib.loads((self.data / "installation.toml").read_text())
         for made in ("run", "logs"):
             (self.data / made).mkdir(exist_ok=True)
-        for role, text in configurations(installed["domain"], self._listener.fileno()).items():
+        for role, text in make_configurations(installed["domain"], self._listener.fileno()).items():
             (self.data / "run" / f"{role}.toml").write_text(text)
 
     def start(self, role: str, *, is_new: bool) -> None:
@@ -104,7 +104,7 @@ class Installation:
 
     def wait_until_complete(self) -> None:
         """Return once the coordinator reaches both modules, and a request succeeds."""
-        client = self.client(retries=0)
+        client = self.create_client(retries=0)
 
         def complete() -> bool:
             with suppress(PeerUnavailable):
@@ -123,14 +123,14 @@ class Installation:
             with suppress(Exception):
                 if condition():
                     return
-            assert time.monotonic() - begun < RESTART_TIMEOUT_SECONDS, self.logs()
+            assert time.monotonic() - begun < RESTART_TIMEOUT_SECONDS, self.read_logs()
             time.sleep(0.05)
 
-    def levels(self) -> FormatLevelStatus:
+    def read_format_levels(self) -> FormatLevelStatus:
         """Return what the coordinator tells of the format level."""
         return asyncio.run(fetch_format_levels(UnixNetwork(), self.coordinator))
 
-    def client(self, **retries: int) -> Any:
+    def create_client(self, **retries: int) -> Any:
         """Return a client of the root user, with default retries unless the test says otherwise."""
         host, port = self._listener.getsockname()
         key, secret = self._credentials
@@ -144,11 +144,11 @@ class Installation:
             config=config,
         )
 
-    def logs(self) -> str:
+    def read_logs(self) -> str:
         """Return the end of each role's log."""
         return "\n".join(f"== {one.name}\n{one.read_text()[-4000:]}" for one in sorted((self.data / "logs").glob("*")))
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         """Kill every role."""
         for process in self._processes.values():
             process.kill()
@@ -157,7 +157,7 @@ class Installation:
 
 
 @contextmanager
-def use(installation: Installation) -> Iterator[list[tuple[bytes, bytes]]]:
+def run_client_load(installation: Installation) -> Iterator[list[tuple[bytes, bytes]]]:
     """Create and list keys, encrypt and decrypt within the block, without an error.
 
     Yields the plaintexts with their ciphertexts.
@@ -182,7 +182,7 @@ def use(installation: Installation) -> Iterator[list[tuple[bytes, bytes]]]:
         except Exception as error:  # noqa: BLE001 - the test shows it
             failures.append(error)
 
-    threads = [threading.Thread(target=work, args=(installation.client(), name)) for name in ("one", "other")]
+    threads = [threading.Thread(target=work, args=(installation.create_client(), name)) for name in ("one", "other")]
     for thread in threads:
         thread.start()
     try:
@@ -191,36 +191,38 @@ def use(installation: Installation) -> Iterator[list[tuple[bytes, bytes]]]:
         ended.set()
         for thread in threads:
             thread.join()
-    assert not failures, f"{failures}\n{installation.logs()}"
+    assert not failures, f"{failures}\n{installation.read_logs()}"
 
 
 @only_sqlite("the release's data is in SQLite")
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_roles_are_replaced_one_by_one_and_back(tmp_path: Path) -> None:
+def test_services_are_upgraded_one_by_one_and_rolled_back(tmp_path: Path) -> None:
     """What the new version made in between can be used by the old one, which can take backups again."""
     installation = Installation(tmp_path)
     try:
-        for role in ORDER:
+        for role in UPGRADE_ORDER:
             installation.start(role, is_new=False)
         installation.wait_until_complete()
-        with use(installation) as made:
-            for role in ORDER:
+        with run_client_load(installation) as made:
+            for role in UPGRADE_ORDER:
                 installation.replace(role, is_new=True)
             installation.wait(
-                lambda: all(one.newest == MAX_SUPPORTED_FORMAT_LEVEL for one in installation.levels().modules)
+                lambda: all(
+                    one.newest == MAX_SUPPORTED_FORMAT_LEVEL for one in installation.read_format_levels().modules
+                )
             )
-            levels = installation.levels()
+            levels = installation.read_format_levels()
             assert levels.level < MAX_SUPPORTED_FORMAT_LEVEL
             assert {one.name: one.newest for one in levels.services} == dict.fromkeys(
                 ("authentication", "coordinator", "cryptography"), MAX_SUPPORTED_FORMAT_LEVEL
             )
-            for role in reversed(ORDER):
+            for role in reversed(UPGRADE_ORDER):
                 installation.replace(role, is_new=False)
         installation.run("upgrade", "undo", is_new=True)
         installation.run("backup", "--to", tmp_path / "old.backup", is_new=False)
-        client = installation.client()
+        client = installation.create_client()
         for plaintext, blob in made[:: max(1, len(made) // 50)]:
             assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == plaintext
     finally:
-        installation.end()
+        installation.kill_all()

@@ -8,31 +8,33 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.marked_secrets import running_marked_service
-from tests.acceptance.service import Service, keystead, read_status_json
-from tests.acceptance.test_adding_and_removing_modules import module, wait_for_states
-from tests.acceptance.test_chaos import SEED, loaded
+from tests.acceptance.service import Service, read_status_json, run_keystead_command
+from tests.acceptance.test_adding_and_removing_modules import run_module_command, wait_for_states
+from tests.acceptance.test_chaos import SEED, run_load
 
 pytestmark = pytest.mark.slow
 
 
-def added(service: Service, name: str) -> None:
+def add_memory_only_module(service: Service, name: str) -> None:
     """Add a module with its root slot only in memory."""
     key = str(service.data / "operator" / "operator_key")
-    refused = keystead("module", "add", "--root-slot", "memory", "--data", str(service.data), "--sign-with", key)
+    refused = run_keystead_command(
+        "module", "add", "--root-slot", "memory", "--data", str(service.data), "--sign-with", key
+    )
     shown = refused.stderr.split("its fingerprint is ")[1].splitlines()[0]
-    module(service, "add", "--sign-with", key, "--fingerprint", shown)
+    run_module_command(service, "add", "--sign-with", key, "--fingerprint", shown)
 
 
-def deposits(log: Path, keeper: str) -> int:
+def count_root_secret_deposits(log: Path, keeper: str) -> int:
     """Return how often a module logged that another keeps its root secret."""
     events = map(json.loads, log.read_text().splitlines())
     return sum(one["event"] == "root secret kept" and keeper in one["keeper"] for one in events)
 
 
-def backed_up(service: Service, name: str) -> str:
+def create_backup(service: Service, name: str) -> str:
     """Return the output of a backup with all available root slots."""
     target = service.data.parent / name
-    taken = keystead("backup", "--data", str(service.data), "--to", str(target), "--with-root-slots")
+    taken = run_keystead_command("backup", "--data", str(service.data), "--to", str(target), "--with-root-slots")
     assert taken.returncode == 0, taken.stderr
     return taken.stderr
 
@@ -44,25 +46,27 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
         key = str(service.data / "operator" / "operator_key")
         assert read_status_json(service.data)["warnings"] == []
         for name in ("module-3", "module-4"):
-            added(service, name)
-        assert "no backup restores module-4" in backed_up(service, "mixed.backup")
+            add_memory_only_module(service, name)
+        assert "no backup restores module-4" in create_backup(service, "mixed.backup")
         for name in ("module-1", "module-2"):
-            module(service, "remove", name, "--sign-with", key)
+            run_module_command(service, "remove", name, "--sign-with", key)
         both = {"module-3": "live", "module-4": "live"}
         wait_for_states(service, both)
         (warning,) = read_status_json(service.data)["warnings"]
         assert "every key is lost for good" in warning
-        assert warning in keystead("domain", "status", "--data", str(service.data)).stdout
-        response = backed_up(service, "memory.backup")
+        assert warning in run_keystead_command("domain", "status", "--data", str(service.data)).stdout
+        response = create_backup(service, "memory.backup")
         assert "the backup cannot be used alone" in response
         assert "can decrypt every key" not in response
-        with loaded(service, SEED) as load:
+        with run_load(service, SEED) as load:
             for name, other in (tuple(both), tuple(both)[::-1]):
                 load.wait_until_served(time.monotonic())
                 log = service.data / "logs" / f"{other}.log"
-                before = deposits(log, name)
-                service.role(name).kill()
-                while deposits(log, name) == before:  # until then the other one alone has its own root secret
+                before = count_root_secret_deposits(log, name)
+                service.find_process(name).kill()
+                while (
+                    count_root_secret_deposits(log, name) == before
+                ):  # until then the other one alone has its own root secret
                     threading.Event().wait(0.05)
                 wait_for_states(service, both)
         for name in both:

@@ -18,7 +18,7 @@ from keystead.errors import PeerUnavailable, RotationDenied
 from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
-from tests.acceptance.service import count_records_under, keystead, modify_repository
+from tests.acceptance.service import count_records_under, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import TIMEOUT_SECONDS, ServiceProcesses, running_services
 from tests.effort import choose_repetitions
 
@@ -26,14 +26,14 @@ pytestmark = pytest.mark.slow
 of_one_service = pytest.mark.xdist_group("rotation")
 """Marks the tests that share ``small``, so that one worker runs them all."""
 
-KEYS = choose_repetitions(500, 1500)
-RATE = 500
+KEY_COUNT = choose_repetitions(500, 1500)
+REWRAPPED_KEYS_PER_SECOND = 500
 """Keys that are rewrapped each second, so that clients work meanwhile."""
-LOADERS = 4
+CLIENT_THREAD_COUNT = 4
 SECRET = b"attack at dawn"
-ONCE = {"total_max_attempts": 1}
-SETTLE = 3
-GONE = sha256(bytes(100)).digest()
+NO_RETRIES = {"total_max_attempts": 1}
+SETTLE_SECONDS = 3
+ZEROED_HEAD_HASH = sha256(bytes(100)).digest()
 
 
 class RotatingService:
@@ -41,8 +41,8 @@ class RotatingService:
 
     def __init__(self, roles: ServiceProcesses, keys: int) -> None:
         self.roles = roles
-        self.client = roles.create_client(max_pool_connections=LOADERS)
-        with ThreadPoolExecutor(LOADERS) as makers:
+        self.client = roles.create_client(max_pool_connections=CLIENT_THREAD_COUNT)
+        with ThreadPoolExecutor(CLIENT_THREAD_COUNT) as makers:
             self.keys = list(makers.map(lambda _: self.client.create_key()["KeyMetadata"]["KeyId"], range(keys)))
             self.blobs = list(makers.map(self.encrypt, self.keys))
 
@@ -51,36 +51,36 @@ class RotatingService:
         blob: bytes = self.client.encrypt(KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
         return blob
 
-    def status(self) -> RotationStatus:
+    def fetch_status(self) -> RotationStatus:
         """Return the rotation's status, once the coordinator answers."""
         begun = time.monotonic()
         while True:
             try:
                 return asyncio.run(fetch_rotation_status(UnixNetwork(), self.roles.coordinator))
             except PeerUnavailable:
-                assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.logs()
+                assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.read_logs()
 
-    def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
+    def send_command(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order of the operator, and return the status after it."""
-        operator = self.roles.operator()
-        signed = sign_rotation_command(self.status(), action, operator.operator, operator.key, limit)
+        operator = self.roles.load_operator()
+        signed = sign_rotation_command(self.fetch_status(), action, operator.operator, operator.key, limit)
         return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
     def wait_until(self, *stages: str) -> RotationStatus:
         """Return the status once the rotation is at one of the stages."""
         begun = time.monotonic()
-        while (status := self.status()).stage not in stages:
-            assert time.monotonic() - begun < 2 * TIMEOUT_SECONDS, (status, self.roles.logs())
+        while (status := self.fetch_status()).stage not in stages:
+            assert time.monotonic() - begun < 2 * TIMEOUT_SECONDS, (status, self.roles.read_logs())
             time.sleep(0.05)
         return status
 
     def check_all(self) -> None:
         """Assert that every earlier ciphertext decrypts."""
-        with ThreadPoolExecutor(LOADERS) as readers:
+        with ThreadPoolExecutor(CLIENT_THREAD_COUNT) as readers:
             opened = readers.map(lambda blob: self.client.decrypt(CiphertextBlob=blob)["Plaintext"], self.blobs)
             assert set(opened) == {SECRET}
 
-    def under(self, domain_key: bytes) -> int:
+    def count_wrapped_records(self, domain_key: bytes) -> int:
         """Return how many records the database has under a domain key."""
         return count_records_under(self.roles.data, domain_key)
 
@@ -93,7 +93,7 @@ class Load:
         self.failures: list[str] = []
         self.done = 0
         self._ended = threading.Event()
-        self._clients = [threading.Thread(target=self._run, args=(number,)) for number in range(LOADERS)]
+        self._clients = [threading.Thread(target=self._run, args=(number,)) for number in range(CLIENT_THREAD_COUNT)]
 
     def __enter__(self) -> Self:
         for client in self._clients:
@@ -106,10 +106,10 @@ class Load:
             client.join()
 
     def _run(self, number: int) -> None:
-        client, dice = self.rotating.roles.create_client(retries=ONCE), Random(number)
+        client, dice = self.rotating.roles.create_client(retries=NO_RETRIES), Random(number)
         keys = self.rotating.keys
         while not self._ended.is_set():
-            chosen = dice.randrange(number, len(keys), LOADERS)  # each client changes keys of its own
+            chosen = dice.randrange(number, len(keys), CLIENT_THREAD_COUNT)  # each client changes keys of its own
             try:
                 self._use(client, dice, chosen)
                 self.done += 1
@@ -134,20 +134,20 @@ class Load:
 
 def test_no_request_fails_while_all_keys_are_rewrapped(tmp_path: Path) -> None:
     """All keys end under the new domain key, and the old one is retired."""
-    with running_services(tmp_path / "data", rotation_settle=SETTLE) as roles:
-        rotating = RotatingService(roles, KEYS)
+    with running_services(tmp_path / "data", rotation_settle=SETTLE_SECONDS) as roles:
+        rotating = RotatingService(roles, KEY_COUNT)
         with Load(rotating) as load:
-            rotating.order(RotationAction.BEGIN)
-            rotating.order(RotationAction.THROTTLE, limit=RATE)
+            rotating.send_command(RotationAction.BEGIN)
+            rotating.send_command(RotationAction.THROTTLE, limit=REWRAPPED_KEYS_PER_SECOND)
             moved = rotating.wait_until("resealed", "retired")
-            assert moved.done >= KEYS
+            assert moved.done >= KEY_COUNT
             retired = rotating.wait_until("retired")
             wait_for_load(load, load.done + 50)
         assert load.failures == []
         assert load.done > 100
         (old,) = retired.old
-        assert rotating.under(old) == 0
-        assert rotating.under(retired.new or b"") > 2 * KEYS
+        assert rotating.count_wrapped_records(old) == 0
+        assert rotating.count_wrapped_records(retired.new or b"") > 2 * KEY_COUNT
         counts = {one.domain_key: one for one in retired.counts}
         assert counts[old].refusals == 0
         rotating.check_all()
@@ -162,7 +162,7 @@ def wait_for_load(load: Load, done: int) -> None:
 
 
 @pytest.fixture(scope="module")
-def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RotatingService]:
+def small_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RotatingService]:
     """A service with few keys, whose old domain keys are not retired automatically."""
     with running_services(tmp_path_factory.mktemp("keystead") / "data", rotation_settle=3600) as roles:
         yield RotatingService(roles, 150)
@@ -172,12 +172,12 @@ def finish(rotating: RotatingService) -> None:
     """Complete a rotation, and make room for another."""
     status = rotating.wait_until("resealed")
     for old in status.old:
-        assert rotating.under(old) == 0
+        assert rotating.count_wrapped_records(old) == 0
     rotating.check_all()
-    rotating.order(RotationAction.ABORT)
+    rotating.send_command(RotationAction.ABORT)
 
 
-MOMENTS = [
+KILL_POINTS = [
     ("after-rotation", 1),
     ("after-decision", 1),
     ("before-rotation-change", 1),
@@ -193,142 +193,144 @@ MOMENTS = [
 
 @of_one_service
 @pytest.mark.soak  # test_every_durable_step.py kills it at the same steps
-@pytest.mark.parametrize(("point", "nth"), MOMENTS, ids=[f"{point} {nth}" for point, nth in MOMENTS])
-def test_a_restarted_coordinator_completes_the_rotation(small: RotatingService, point: str, nth: int) -> None:
+@pytest.mark.parametrize(("point", "nth"), KILL_POINTS, ids=[f"{point} {nth}" for point, nth in KILL_POINTS])
+def test_a_restarted_coordinator_completes_the_rotation(small_service: RotatingService, point: str, nth: int) -> None:
     """After a kill at a durable step, without losing a key."""
-    small.roles.kill("coordinator")
-    small.roles.start("coordinator", f"{point}:kill:{nth}")
-    before = small.status().number
+    small_service.roles.kill("coordinator")
+    small_service.roles.start("coordinator", f"{point}:kill:{nth}")
+    before = small_service.fetch_status().number
     with suppress(PeerUnavailable):  # it may die before it answers
-        small.order(RotationAction.BEGIN)
-    small.roles.wait_until_killed("coordinator")
-    small.roles.start("coordinator")
-    assert small.status().number == before + 1
-    finish(small)
+        small_service.send_command(RotationAction.BEGIN)
+    small_service.roles.wait_until_killed("coordinator")
+    small_service.roles.start("coordinator")
+    assert small_service.fetch_status().number == before + 1
+    finish(small_service)
 
 
-def _described(rotating: RotatingService, key: str) -> None:
+def _update_description(rotating: RotatingService, key: str) -> None:
     rotating.client.update_key_description(KeyId=key, Description="changed meanwhile")
 
 
-def _rotated(rotating: RotatingService, key: str) -> None:
+def _rotate_key(rotating: RotatingService, key: str) -> None:
     rotating.client.rotate_key_on_demand(KeyId=key)
 
 
-def _deleted(rotating: RotatingService, key: str) -> None:
+def _schedule_deletion(rotating: RotatingService, key: str) -> None:
     rotating.client.schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
 
 
 @of_one_service
-def test_changes_during_rewrapping_are_not_overwritten(small: RotatingService) -> None:
+def test_changes_during_rewrapping_are_not_overwritten(small_service: RotatingService) -> None:
     """Keys are changed, rotated, deleted and created after a page was rewrapped and before it is stored."""
-    small.roles.kill("coordinator")
-    small.roles.start("coordinator", "before-resealing:stop")
-    small.order(RotationAction.BEGIN)
-    small.roles.wait_until_stopped("coordinator")
-    first, second, third = sorted(small.keys)[:3]  # of the first page
-    changes: tuple[Callable[[RotatingService, str], None], ...] = (_described, _rotated, _deleted)
+    small_service.roles.kill("coordinator")
+    small_service.roles.start("coordinator", "before-resealing:stop")
+    small_service.send_command(RotationAction.BEGIN)
+    small_service.roles.wait_until_stopped("coordinator")
+    first, second, third = sorted(small_service.keys)[:3]  # of the first page
+    changes: tuple[Callable[[RotatingService, str], None], ...] = (_update_description, _rotate_key, _schedule_deletion)
     for change, key in zip(changes, (first, second, third), strict=True):
-        change(small, key)
-    created = small.client.create_key()["KeyMetadata"]["KeyId"]
-    small.roles.resume("coordinator")
-    assert small.client.describe_key(KeyId=created)["KeyMetadata"]["Enabled"]
-    status = small.wait_until("resealed")
-    assert small.under(status.old[-1]) == 0
-    assert small.client.describe_key(KeyId=first)["KeyMetadata"]["Description"] == "changed meanwhile"
-    assert len(small.client.list_key_rotations(KeyId=second)["Rotations"]) == 1
-    assert small.client.describe_key(KeyId=third)["KeyMetadata"]["KeyState"] == "PendingDeletion"
-    small.client.cancel_key_deletion(KeyId=third)
-    small.client.enable_key(KeyId=third)
-    finish(small)
+        change(small_service, key)
+    created = small_service.client.create_key()["KeyMetadata"]["KeyId"]
+    small_service.roles.resume("coordinator")
+    assert small_service.client.describe_key(KeyId=created)["KeyMetadata"]["Enabled"]
+    status = small_service.wait_until("resealed")
+    assert small_service.count_wrapped_records(status.old[-1]) == 0
+    assert small_service.client.describe_key(KeyId=first)["KeyMetadata"]["Description"] == "changed meanwhile"
+    assert len(small_service.client.list_key_rotations(KeyId=second)["Rotations"]) == 1
+    assert small_service.client.describe_key(KeyId=third)["KeyMetadata"]["KeyState"] == "PendingDeletion"
+    small_service.client.cancel_key_deletion(KeyId=third)
+    small_service.client.enable_key(KeyId=third)
+    finish(small_service)
 
 
 @of_one_service
-def test_a_rotation_is_paused_throttled_resumed_and_ended_by_orders(small: RotatingService) -> None:
+def test_a_rotation_is_paused_throttled_resumed_and_ended_by_commands(small_service: RotatingService) -> None:
     """Each order takes effect once, and no second rotation can begin meanwhile."""
-    small.roles.kill("coordinator")
-    small.roles.start("coordinator")
-    begun = small.order(RotationAction.BEGIN)
-    assert small.order(RotationAction.PAUSE).paused
+    small_service.roles.kill("coordinator")
+    small_service.roles.start("coordinator")
+    begun = small_service.send_command(RotationAction.BEGIN)
+    assert small_service.send_command(RotationAction.PAUSE).paused
     with pytest.raises(RotationDenied):
-        small.order(RotationAction.BEGIN)
-    status = small.order(RotationAction.THROTTLE, limit=2000)
+        small_service.send_command(RotationAction.BEGIN)
+    status = small_service.send_command(RotationAction.THROTTLE, limit=2000)
     assert (status.limit, status.orders) == (2000, begun.orders + 2)
-    operator = small.roles.operator()
+    operator = small_service.roles.load_operator()
     resume = sign_rotation_command(status, RotationAction.RESUME, operator.operator, operator.key)
-    assert not asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume)).paused
+    assert not asyncio.run(send_rotation_command(UnixNetwork(), small_service.roles.coordinator, resume)).paused
     with pytest.raises(RotationDenied):
-        asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume))
-    finish(small)
-    assert small.status().stage == "aborted"
+        asyncio.run(send_rotation_command(UnixNetwork(), small_service.roles.coordinator, resume))
+    finish(small_service)
+    assert small_service.fetch_status().stage == "aborted"
 
 
 @of_one_service
-def test_a_rotation_waits_for_an_unreachable_module(small: RotatingService) -> None:
+def test_a_rotation_waits_for_an_unreachable_module(small_service: RotatingService) -> None:
     """No key is rewrapped before every module has the new domain key. Clients are served."""
-    small.roles.kill("module-2")
-    small.order(RotationAction.BEGIN)
-    small.wait_until("planned")
-    small.check_all()
-    status = small.status()
+    small_service.roles.kill("module-2")
+    small_service.send_command(RotationAction.BEGIN)
+    small_service.wait_until("planned")
+    small_service.check_all()
+    status = small_service.fetch_status()
     assert (status.stage, status.done, status.new) == ("planned", 0, None)
-    small.roles.start("module-2")
-    finish(small)
+    small_service.roles.start("module-2")
+    finish(small_service)
 
 
 @of_one_service
-def test_a_rotation_continues_with_the_other_module_after_a_kill(small: RotatingService) -> None:
+def test_a_rotation_continues_with_the_other_module_after_a_kill(small_service: RotatingService) -> None:
     """The killed module takes part again after its restart."""
-    small.order(RotationAction.BEGIN)
-    small.order(RotationAction.THROTTLE, limit=50)
-    small.wait_until("resealing")
-    small.roles.kill("module-1")
-    small.check_all()
-    small.roles.start("module-1")
-    small.order(RotationAction.THROTTLE, limit=0)
-    finish(small)
+    small_service.send_command(RotationAction.BEGIN)
+    small_service.send_command(RotationAction.THROTTLE, limit=50)
+    small_service.wait_until("resealing")
+    small_service.roles.kill("module-1")
+    small_service.check_all()
+    small_service.roles.start("module-1")
+    small_service.send_command(RotationAction.THROTTLE, limit=0)
+    finish(small_service)
 
 
 @of_one_service
-def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small: RotatingService) -> None:
+def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small_service: RotatingService) -> None:
     """One key lost a version, the other its metadata. The command lists both."""
-    data = small.roles.data
-    versions, whole = (small.client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
-    blob = small.encrypt(versions)
-    small.client.rotate_key_on_demand(KeyId=versions)
-    newer = small.encrypt(versions)
+    data = small_service.roles.data
+    versions, whole = (small_service.client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
+    blob = small_service.encrypt(versions)
+    small_service.client.rotate_key_on_demand(KeyId=versions)
+    newer = small_service.encrypt(versions)
     modify_repository(
         data,
         ("UPDATE key_tokens SET token = ? WHERE key_id = ? AND version = 1", (bytes(100), versions)),
-        ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (bytes(100), GONE, whole)),
+        ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (bytes(100), ZEROED_HEAD_HASH, whole)),
     )
-    small.order(RotationAction.BEGIN)
+    small_service.send_command(RotationAction.BEGIN)
     begun = time.monotonic()
-    while f"discard-damaged {' '.join(sorted((versions, whole)))}" not in small.status().trouble:
-        assert time.monotonic() - begun < TIMEOUT_SECONDS, small.status()
+    while f"discard-damaged {' '.join(sorted((versions, whole)))}" not in small_service.fetch_status().trouble:
+        assert time.monotonic() - begun < TIMEOUT_SECONDS, small_service.fetch_status()
         time.sleep(0.1)
     operator = str(data / "operator" / "operator_key")
     request = ("domain", "request", "--data", str(data), "--sign-with", operator, "discard-damaged")
-    assert keystead(*request, small.keys[0]).returncode == ExitStatus.NOT_FOUND  # nothing of it is damaged
-    done = keystead(*request, versions, whole)
+    assert (
+        run_keystead_command(*request, small_service.keys[0]).returncode == ExitStatus.NOT_FOUND
+    )  # nothing of it is damaged
+    done = run_keystead_command(*request, versions, whole)
     assert done.returncode == 0, done.stderr
     assert f"key/{whole}, and all data encrypted with it" in done.stderr
-    finish(small)
-    assert small.client.decrypt(CiphertextBlob=newer)["Plaintext"] == SECRET
-    with pytest.raises(small.client.exceptions.KMSInvalidStateException):
-        small.client.decrypt(CiphertextBlob=blob)
-    with pytest.raises(small.client.exceptions.NotFoundException):
-        small.client.describe_key(KeyId=whole)
+    finish(small_service)
+    assert small_service.client.decrypt(CiphertextBlob=newer)["Plaintext"] == SECRET
+    with pytest.raises(small_service.client.exceptions.KMSInvalidStateException):
+        small_service.client.decrypt(CiphertextBlob=blob)
+    with pytest.raises(small_service.client.exceptions.NotFoundException):
+        small_service.client.describe_key(KeyId=whole)
 
 
 def test_a_domain_key_rotates_after_enough_operations_or_time(tmp_path: Path) -> None:
     """The operations of all modules count together."""
     with running_services(tmp_path / "data", rotation_settle=3600, rotation_operations=100) as roles:
         rotating = RotatingService(roles, 10)
-        while rotating.status().number == 0:
+        while rotating.fetch_status().number == 0:
             rotating.check_all()
         assert rotating.wait_until("resealed").cause == "operations"
-        rotating.order(RotationAction.ABORT)
+        rotating.send_command(RotationAction.ABORT)
         roles.kill("coordinator")
         roles.configure_coordinator(rotation_operations=0, rotation_age=1)
         roles.start("coordinator")

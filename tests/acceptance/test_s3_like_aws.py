@@ -180,7 +180,7 @@ def test_an_object_without_a_lock_has_its_own_error_code(s3: Any, bucket: dict[s
         assert get_error(call, **name) == (404, "NoSuchObjectLockConfiguration")
 
 
-def test_a_client_of_another_region_is_told_the_right_one(storage: Service, s3: Any, bucket: dict[str, str]) -> None:
+def test_the_error_for_a_wrong_region_names_the_right_one(storage: Service, s3: Any, bucket: dict[str, str]) -> None:
     """A response to HEAD has no body that could name it."""
     request = AWSRequest("HEAD", f"{s3.meta.endpoint_url}/{bucket['Bucket']}")
     credentials = Credentials(storage.environment["AWS_ACCESS_KEY_ID"], storage.environment["AWS_SECRET_ACCESS_KEY"])

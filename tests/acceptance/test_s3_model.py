@@ -18,8 +18,8 @@ from tests.acceptance.s3_model.random_requests import FUTURE_DATES
 from tests.acceptance.s3_model.store_limits import CONFLICT_CODE, REJECTION_CODE
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_target
 from tests.acceptance.service import running_keystead
-from tests.acceptance.test_storage_service import object_store
-from tests.cluster.control_plane import eventually
+from tests.acceptance.test_storage_service import create_object_store_client
+from tests.cluster.control_plane import poll_until
 from tests.effort import choose_repetitions
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model")]
@@ -88,7 +88,11 @@ def test_suspended_versioning_never_hides_a_write(history):
 def test_a_null_delete_marker_of_an_earlier_release_refuses_writes_until_it_is_deleted(installation, history):
     set_versioning(history, "Enabled")
     write(history, b"old")
-    s3, store, name = installation.s3(), object_store(installation), {"Bucket": history.bucket, "Key": "a"}
+    s3, store, name = (
+        installation.s3(),
+        create_object_store_client(installation),
+        {"Bucket": history.bucket, "Key": "a"},
+    )
     store.put_bucket_versioning(Bucket=history.bucket, VersioningConfiguration={"Status": "Suspended"})
     store.delete_object(**name)
     set_versioning(history, "Enabled")
@@ -117,7 +121,7 @@ def test_a_conditional_write_never_hides_an_upload_that_began_earlier(installati
     url = urlsplit(s3.generate_presigned_url("put_object", name))
     with closing(HTTPConnection(url.netloc, timeout=60)) as slow:
         slow.request("PUT", f"{url.path}?{url.query}", b"sl", {"Content-Length": "4"})
-        eventually(lambda: send("delete_object", IfMatch='"other"') == CONFLICT_CODE, "the slow upload")
+        poll_until(lambda: send("delete_object", IfMatch='"other"') == CONFLICT_CODE, "the slow upload")
         assert send("put_object", Body=b"conditional", IfMatch=etag) == CONFLICT_CODE
         assert send("complete_multipart_upload", **upload, IfMatch=etag) == CONFLICT_CODE
         slow.send(b"ow")
@@ -130,7 +134,7 @@ def test_a_conditional_write_never_hides_an_upload_that_began_earlier(installati
 def test_a_copy_onto_itself_changes_only_the_null_version(installation, history):
     write(history, bytes(5 * 1024**2))
     history.call("list_object_versions")
-    read_stored_metadata = partial(object_store(installation).head_object, Bucket=history.bucket, Key="a")
+    read_stored_metadata = partial(create_object_store_client(installation).head_object, Bucket=history.bucket, Key="a")
     before = read_stored_metadata()["Metadata"]
     copy_onto_itself(history, "null", MetadataDirective="REPLACE", Metadata={"step": "1"})
     assert read_stored_metadata()["Metadata"] == before, "writing the object again could undo a concurrent write"
@@ -183,6 +187,6 @@ def test_a_copy_rescues_a_version_whose_content_type_the_store_has_dropped(insta
     history = History(target, has_object_lock=True)
     write(history, b"content", ContentType="text/plain")
     name = {"Bucket": history.bucket, "Key": "a"}
-    object_store(installation).put_object_legal_hold(**name, LegalHold={"Status": "ON"})
+    create_object_store_client(installation).put_object_legal_hold(**name, LegalHold={"Status": "ON"})
     copy_onto_itself(history, MetadataDirective="REPLACE", ContentType="text/plain")
     assert history.call("get_object", Key="a").members["Body"] == b"content"

@@ -19,7 +19,7 @@ from tests.acceptance.s3_model.store_limits import RADOSGW, REJECTION_CODE, SEAW
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store, stranding_new_version
 from tests.acceptance.service import running_keystead
 from tests.acceptance.storage_process import running_storage
-from tests.cluster.control_plane import eventually
+from tests.cluster.control_plane import poll_until
 from tests.effort import choose_repetitions
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model-under-faults"), pytest.mark.timeout(7200)]
@@ -100,7 +100,7 @@ def test_killed_object_store(installation, target):
         Event().wait(delay_seconds)
         weed.kill()
         installation.wait_for_line("object-store ended")
-        eventually(is_usable, "the object store")
+        poll_until(is_usable, "the object store")
 
     run_histories(target, choose_repetitions(2, 10), restarts=[restart])
 
@@ -129,7 +129,7 @@ def strand_version(installation, target, request, *, is_over_null):
 def test_a_stranded_version_joins_the_history_at_the_next_write(installation, target, interrupted, is_over_null):
     history = strand_version(installation, target, interrupted, is_over_null=is_over_null)
     history.resolve_unknown_outcome(interrupted)
-    assert len(history.model.versions("a")) == 3
+    assert len(history.model.get_versions("a")) == 3
     history.finish()
 
 

@@ -30,28 +30,28 @@ from keystead.transport.modules.connected_modules import ModuleSessionWithoutReq
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.aws_cli import start_aws_cli
-from tests.acceptance.service import Service, keystead
+from tests.acceptance.service import Service, run_keystead_command
 from tests.acceptance.test_other_clients import JAVASCRIPT
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("signers")]
 
 ACCOUNT = "000000000000"
 MESSAGE = b"attack at dawn"
-ALLOWED = {"Effect": "Allow", "Action": ["kms:*", "keystead:*"], "Resource": "*"}
+ALLOW_ALL_STATEMENT = {"Effect": "Allow", "Action": ["kms:*", "keystead:*"], "Resource": "*"}
 
 
 @pytest.fixture(scope="module")
 def owner(service: Service, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     """Return the environment of a user who made an access key of his own, and the value for policies."""
     policy, at = tmp_path_factory.mktemp("owner") / "policy.json", ("--data", str(service.data))
-    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": ALLOWED}))
-    keystead("principal", "put", "user/owner", "--policy", str(policy), *at)
-    made = json.loads(keystead("signer", "--register", "user/owner", *at, "--json").stdout)
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": ALLOW_ALL_STATEMENT}))
+    run_keystead_command("principal", "put", "user/owner", "--policy", str(policy), *at)
+    made = json.loads(run_keystead_command("signer", "--register", "user/owner", *at, "--json").stdout)
     own = {"AWS_ACCESS_KEY_ID": made["AccessKeyId"], "AWS_SECRET_ACCESS_KEY": made["SecretAccessKey"]}
     return {**service.environment, **own, "SIGNED_WITH": made["SignedWith"]}
 
 
-def client(environment: dict[str, str], **config: Any) -> Any:
+def create_sigv4a_client(environment: dict[str, str], **config: Any) -> Any:
     """Return a boto3 client that signs with Signature Version 4A."""
     region = environment["AWS_SIGV4A_SIGNING_REGION_SET"]
     return boto3.client(
@@ -64,24 +64,24 @@ def client(environment: dict[str, str], **config: Any) -> Any:
     )
 
 
-def new_key(owner: dict[str, str], **members: Any) -> str:
+def create_owner_only_key(owner: dict[str, str], **members: Any) -> str:
     """Return the ARN of a new key that obeys its owner alone, although its policy allows everything to the account."""
-    statement = ALLOWED | {"Principal": {"AWS": ACCOUNT}}
+    statement = ALLOW_ALL_STATEMENT | {"Principal": {"AWS": ACCOUNT}}
     named = statement | {"Condition": {"StringEquals": {"keystead:SignedWith": owner["SIGNED_WITH"]}}}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement, named]})
-    return str(client(owner).create_key(Policy=policy, **members)["KeyMetadata"]["Arn"])
+    return str(create_sigv4a_client(owner).create_key(Policy=policy, **members)["KeyMetadata"]["Arn"])
 
 
 @pytest.fixture(scope="module")
 def key(owner: dict[str, str]) -> str:
     """Return the ARN of such a key."""
-    return new_key(owner)
+    return create_owner_only_key(owner)
 
 
 def test_boto3_uses_the_key_and_nobody_else_does(service: Service, owner: dict[str, str], key: str) -> None:
     """The root user of the account can see it, and do no more."""
-    sealed = client(owner).encrypt(KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"]
-    assert client(owner).decrypt(CiphertextBlob=sealed)["Plaintext"] == MESSAGE
+    sealed = create_sigv4a_client(owner).encrypt(KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"]
+    assert create_sigv4a_client(owner).decrypt(CiphertextBlob=sealed)["Plaintext"] == MESSAGE
     root = service.create_client()
     assert root.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
     for refused in (lambda: root.decrypt(CiphertextBlob=sealed), lambda: root.schedule_key_deletion(KeyId=key)):
@@ -90,7 +90,7 @@ def test_boto3_uses_the_key_and_nobody_else_does(service: Service, owner: dict[s
 
 
 def test_an_owner_can_delete_a_new_alias_without_a_retry(owner: dict[str, str], key: str) -> None:
-    kms = client(owner, retries={"total_max_attempts": 1})
+    kms = create_sigv4a_client(owner, retries={"total_max_attempts": 1})
     kms.create_alias(AliasName="alias/short-lived", TargetKeyId=key)
     kms.delete_alias(AliasName="alias/short-lived")
     assert kms.list_aliases(KeyId=key)["Aliases"] == []
@@ -123,7 +123,7 @@ def test_the_aws_cli_uses_the_key(owner: dict[str, str], key: str, tmp_path: Pat
 
 def test_the_sdk_for_javascript_uses_the_key(owner: dict[str, str], key: str) -> None:
     """With the signer of ``@smithy/signature-v4a``."""
-    signing = new_key(owner, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
+    signing = create_owner_only_key(owner, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
     keys = {"sealing": key, "signing": signing, "denied": f"{key[:-12]}000000000000"}
     ended = subprocess.run(
         [*map(str, JAVASCRIPT), json.dumps(keys), "v4a"],
@@ -150,13 +150,15 @@ class Impostor:
         self._region = name
         network, clock, randomness = UnixNetwork(), HostClock(), SystemRandomness()
         world = (domain, clock, randomness)
-        vouching = ModuleSessionWithoutRequests(network, region.modules, service.operator("authentication"), *world)
-        self._front_end = service.operator("cryptography")
+        vouching = ModuleSessionWithoutRequests(
+            network, region.modules, service.load_operator("authentication"), *world
+        )
+        self._front_end = service.load_operator("cryptography")
         self._vouching = CachingMacKeyProvider({name: vouching})
         self._pool = ModulePool(network, region.modules, self._front_end, *world)
         self._sessions = vouching
 
-    async def ask(self, *requests: tuple[str, KeyId, dict[str, Any]]) -> list[WorkItemResult]:
+    async def send_forged_requests(self, *requests: tuple[str, KeyId, dict[str, Any]]) -> list[WorkItemResult]:
         """Return the outcomes of requests that the root user never made, each for a key."""
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(one.run()) for one in (self._sessions, self._pool)]
@@ -164,12 +166,12 @@ class Impostor:
                 await self._pool.wait_until_ready()
                 while not self._vouching.get_proof_keys():  # noqa: ASYNC110 - the session tells nobody
                     await asyncio.sleep(0.05)
-            outcomes = [await self._ask(*request) for request in requests]
+            outcomes = [await self._send_forged_request(*request) for request in requests]
             for task in running:
                 task.cancel()
         return outcomes
 
-    async def _ask(self, action: str, key: KeyId, members: dict[str, Any]) -> WorkItemResult:
+    async def _send_forged_request(self, action: str, key: KeyId, members: dict[str, Any]) -> WorkItemResult:
         async with open_database_context(locate_repository(self._data)) as database:
             record = await SqlKeyReader(database).get_record(key)
         assert record is not None
@@ -193,20 +195,20 @@ class Impostor:
         return await self._pool.submit(WorkItem(proof, body, (record,)), voucher.token)
 
 
-def test_captured_services_open_ordinary_keys_alone(
+def test_compromised_services_can_use_only_keys_without_signers(
     service: Service, owner: dict[str, str], key: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They prove what they like. A key with signers stays closed, and nobody can change it or give it away."""
     ordinary = service.create_client().create_key()["KeyMetadata"]["Arn"]
     sealed = {
         arn: base64.b64encode(by.encrypt(KeyId=arn, Plaintext=MESSAGE)["CiphertextBlob"]).decode()
-        for arn, by in ((ordinary, service.create_client()), (key, client(owner)))
+        for arn, by in ((ordinary, service.create_client()), (key, create_sigv4a_client(owner)))
     }
     ids = {arn: KeyId(arn.rpartition("/")[2]) for arn in sealed}
     monkeypatch.chdir(service.data)  # as the roles, whose configuration has relative paths
     impostor = Impostor(service)
     opened_one, *refused = asyncio.run(
-        impostor.ask(
+        impostor.send_forged_requests(
             ("Decrypt", ids[ordinary], {"CiphertextBlob": sealed[ordinary]}),
             ("Decrypt", ids[key], {"CiphertextBlob": sealed[key]}),
             ("PutKeyPolicy", ids[key], {"KeyId": key, "Policy": "{}"}),

@@ -22,8 +22,8 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import (
     REPOSITORY,
     call_extension_operation,
-    keystead,
     prepare_database_environment,
+    run_keystead_command,
     running_keystead,
 )
 from tests.certificates import create_localhost_certificate
@@ -53,12 +53,12 @@ def test_make_up_turns_on_events_roles_and_the_domain_view(tmp_path: Path) -> No
             assert not named["AWS_ENDPOINT_URL_IAM"].endswith(":7690")
             for operation, member in (("DescribeDomain", "Members"), ("LookupEvents", "Events")):
                 assert member in call_extension_operation(named["AWS_ENDPOINT_URL_KMS"], named, operation, {})
-            status = keystead("status", "--data", str(data))
+            status = run_keystead_command("status", "--data", str(data))
             assert status.returncode == 0
             assert "isolation: one user (development)" in status.stdout
         finally:
             os.killpg(process.pid, signal.SIGINT)
-    assert keystead("status", "--data", str(data)).returncode == ExitStatus.UNREACHABLE
+    assert run_keystead_command("status", "--data", str(data)).returncode == ExitStatus.UNREACHABLE
 
 
 def test_the_service_works_without_its_terminal(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_a_start_names_the_modules_that_it_waits_for(tmp_path: Path) -> None:
 
 def wait_until_served(data: Path) -> None:
     """Return when ``keystead status`` says that keys can be used; the test's own time limit ends it otherwise."""
-    while keystead("status", "--data", str(data)).returncode != ExitStatus.DONE:
+    while run_keystead_command("status", "--data", str(data)).returncode != ExitStatus.DONE:
         threading.Event().wait(0.5)  # each command takes processor time that the start needs
 
 
@@ -121,7 +121,7 @@ def test_the_supervisor_keeps_retrying_after_an_error(tmp_path: Path) -> None:
     with running_keystead(tmp_path / "data") as service:
         record = service.data / "installation.toml"
         record.rename(tmp_path / "mislaid")
-        service.role("supervise").kill()
+        service.find_process("supervise").kill()
         service.wait_for_line("has no installation.toml")
         service.wait_for_line("is started again")
         (tmp_path / "mislaid").rename(record)
@@ -133,21 +133,21 @@ def test_the_supervisor_keeps_retrying_after_an_error(tmp_path: Path) -> None:
 def test_the_status_reports_modules_that_do_not_respond(tmp_path: Path) -> None:
     """Although no process has ended."""
     with running_keystead(tmp_path / "data") as service:
-        modules = [service.role(name) for name in ("module-1", "module-2")]
+        modules = [service.find_process(name) for name in ("module-1", "module-2")]
         for module in modules:
             module.suspend()
-        assert keystead("status", "--data", str(service.data)).returncode == ExitStatus.UNREACHABLE
+        assert run_keystead_command("status", "--data", str(service.data)).returncode == ExitStatus.UNREACHABLE
         wait_for_modules("unreachable", service.data)
         for module in modules:
             module.resume()
         wait_for_modules("live", service.data)
-        assert keystead("status", "--data", str(service.data)).returncode == ExitStatus.DONE
+        assert run_keystead_command("status", "--data", str(service.data)).returncode == ExitStatus.DONE
 
 
 def wait_for_modules(state: str, data: Path) -> None:
     """Return once ``keystead status`` reports this state for both; otherwise the test times out."""
     while True:
-        response = json.loads(keystead("status", "--json", "--data", str(data)).stdout)
+        response = json.loads(run_keystead_command("status", "--json", "--data", str(data)).stdout)
         if [module["state"] for module in response["modules"]] == [state, state]:
             return
 
@@ -180,7 +180,7 @@ def test_boto3_works_over_tls(tmp_path: Path) -> None:
         assert trusting.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"over TLS"
         with pytest.raises(SSLError):
             client(None).list_keys()
-        assert keystead("status", "--data", str(service.data)).returncode == 0
+        assert run_keystead_command("status", "--data", str(service.data)).returncode == 0
 
         create_localhost_certificate(tmp_path)  # renewed in place
         port = int(service.endpoint.rpartition(":")[2])

@@ -7,8 +7,8 @@ import pytest
 from boto3.s3.transfer import TransferConfig
 
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
-from tests.acceptance.service import Service, aws
-from tests.acceptance.test_other_clients import BIN, PROGRAMS, response
+from tests.acceptance.service import Service, run_aws_command
+from tests.acceptance.test_other_clients import BIN, PROGRAMS, run_client_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 PARQUET = (BIN / "python", PROGRAMS / "parquet_client.py")
@@ -19,7 +19,7 @@ LINE = b"a line that nobody else may read\n"
 
 def test_boto3_transfers_files_in_parts(storage: Service, tmp_path: Path) -> None:
     """Several at a time, there and back; the object store never has the plaintext."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     client.create_bucket(Bucket="in-parts")
     sent, received = tmp_path / "sent", tmp_path / "received"
     sent.write_bytes(LINE * (12 * MIB // len(LINE)))
@@ -35,16 +35,16 @@ def test_boto3_transfers_files_in_parts(storage: Service, tmp_path: Path) -> Non
 
 def test_pyarrow_reads_a_parquet_file_by_ranges(storage: Service) -> None:
     """It reads the end of the file first, then only the columns and rows that it needs."""
-    storage.s3().create_bucket(Bucket="tables")
-    answer = response(storage, PARQUET, {"file": "tables/numbers.parquet"})
+    storage.create_s3_client().create_bucket(Bucket="tables")
+    answer = run_client_program(storage, PARQUET, {"file": "tables/numbers.parquet"})
     assert answer == {"groups": 10, "numbers": list(range(70_000, 70_010)), "same": True}
 
 
 def test_the_s3_encryption_client_encrypts_on_top(storage: Service) -> None:
     """With a data key from the same service, so that the storage service itself never has the plaintext."""
-    storage.s3().create_bucket(Bucket="twice")
+    storage.create_s3_client().create_bucket(Bucket="twice")
     key = storage.create_client().create_key()["KeyMetadata"]["KeyId"]
-    answer = response(storage, S3_ENCRYPTION, {"bucket": "twice", "key": key, "text": LINE.decode()})
+    answer = run_client_program(storage, S3_ENCRYPTION, {"bucket": "twice", "key": key, "text": LINE.decode()})
     assert answer == {"opened": LINE.decode(), "has plaintext": False}
 
 
@@ -56,9 +56,9 @@ def test_aws_s3_sync_sends_only_what_changed(storage: Service, tmp_path: Path) -
         (there / name).parent.mkdir(parents=True, exist_ok=True)
         (there / name).write_text(name)
         os.utime(there / name, (0, 0))  # S3 tells whole seconds: a file of the same one would count as newer
-    assert aws(storage, "mb", "s3://synchronized", of="s3").returncode == 0
-    first = aws(storage, "sync", "--no-progress", str(there), "s3://synchronized", of="s3")
+    assert run_aws_command(storage, "mb", "s3://synchronized", of="s3").returncode == 0
+    first = run_aws_command(storage, "sync", "--no-progress", str(there), "s3://synchronized", of="s3")
     assert len(first.stdout.splitlines()) == len(names), first.stderr
-    assert aws(storage, "sync", "--delete", str(there), "s3://synchronized", of="s3").stdout == ""
-    assert aws(storage, "sync", "s3://synchronized", str(back), of="s3").returncode == 0
+    assert run_aws_command(storage, "sync", "--delete", str(there), "s3://synchronized", of="s3").stdout == ""
+    assert run_aws_command(storage, "sync", "s3://synchronized", str(back), of="s3").returncode == 0
     assert [(back / name).read_text() for name in names] == list(names)

@@ -8,15 +8,15 @@ import pytest
 from keystead.admin.backup.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import find_seaweedfs_executable
-from tests.acceptance.service import Service, keystead, running_keystead
+from tests.acceptance.service import Service, run_keystead_command, running_keystead
 
 pytestmark = pytest.mark.slow
 OPTIONS = ("--storage", "--storage-port", "0")
-PATIENT = {"total_max_attempts": 10, "mode": "standard"}
+RESTART_RETRIES = {"total_max_attempts": 10, "mode": "standard"}
 """Retries of clients that go on while the object store starts again."""
 
 
-def object_store(service: Service) -> psutil.Process:
+def find_object_store_process(service: Service) -> psutil.Process:
     """Return the process of the object store."""
     family = psutil.Process(service.process.pid).children(recursive=True)
     (found,) = [process for process in family if process.name() == "weed"]
@@ -29,30 +29,30 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
     A program that the operator supplies then reads the same objects.
     """
     with running_keystead(tmp_path / "data", *OPTIONS) as service:
-        client = service.s3(retries=PATIENT)
+        client = service.create_s3_client(retries=RESTART_RETRIES)
         client.create_bucket(Bucket="documents")
         client.put_object(Bucket="documents", Key="first", Body=b"before")
-        former = object_store(service)
+        former = find_object_store_process(service)
         former.kill()
         service.wait_for_line("object-store ended (signal 9) and is started again")
         client.put_object(Bucket="documents", Key="second", Body=b"after")
         family = psutil.Process(service.process.pid).children(recursive=True)
-        assert object_store(service) in family
+        assert find_object_store_process(service) in family
         service.process.kill()
         assert psutil.wait_procs(family, timeout=30)[1] == []
     supplied = tmp_path / "weed"
     supplied.symlink_to(find_seaweedfs_executable())
     with running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
-        assert object_store(service).cmdline()[0] == str(supplied)
-        client = service.s3(retries=PATIENT)
+        assert find_object_store_process(service).cmdline()[0] == str(supplied)
+        client = service.create_s3_client(retries=RESTART_RETRIES)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
     assert found == [b"before", b"after"]
 
 
-def test_idle_connections_do_not_delay_the_end(tmp_path: Path) -> None:
+def test_idle_connections_do_not_delay_shutdown(tmp_path: Path) -> None:
     """Clients keep them for later requests. A request in progress may take half a minute."""
     with running_keystead(tmp_path / "data", *OPTIONS) as service:
-        client = service.s3()
+        client = service.create_s3_client()
         client.list_buckets()
         family = psutil.Process(service.process.pid).children(recursive=True)
         (storage,) = [process for process in family if "storage" in process.cmdline()]
@@ -65,7 +65,7 @@ def test_idle_connections_do_not_delay_the_end(tmp_path: Path) -> None:
 def test_a_backup_leaves_the_objects_out(storage: Service, tmp_path: Path) -> None:
     """They may be many, and cannot be copied while they change."""
     backup, content = tmp_path / "backup", tmp_path / "content"
-    assert keystead("backup", "--data", str(storage.data), "--to", str(backup)).returncode == 0
+    assert run_keystead_command("backup", "--data", str(storage.data), "--to", str(backup)).returncode == 0
     content.mkdir()
     unpack_archive(backup, content)
     assert (content / "installation.toml").exists()

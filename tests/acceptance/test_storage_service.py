@@ -32,26 +32,26 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
-from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, keystead
-from tests.acceptance.test_principals import principal_command
+from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, run_keystead_command
+from tests.acceptance.test_principals import run_principal_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
-NUMBERS = count(1)
+BUCKET_NUMBERS = count(1)
 MEBIBYTE = 1024 * 1024
-IN_PARTS = TransferConfig(multipart_threshold=5 * MEBIBYTE, multipart_chunksize=5 * MEBIBYTE, max_concurrency=4)
+MULTIPART_CONFIG = TransferConfig(multipart_threshold=5 * MEBIBYTE, multipart_chunksize=5 * MEBIBYTE, max_concurrency=4)
 SECRET = b"nobody else may read this, neither on disk nor on its way there"
 
 
 @pytest.fixture
 def bucket(storage):
     """Return the name of a new bucket."""
-    name = f"documents-{next(NUMBERS)}"
-    storage.s3().create_bucket(Bucket=name)
+    name = f"documents-{next(BUCKET_NUMBERS)}"
+    storage.create_s3_client().create_bucket(Bucket=name)
     return name
 
 
-def object_store(service):
+def create_object_store_client(service):
     """Return a client of the store behind the service, as whoever controls it has."""
     configuration = tomllib.loads((service.data / "run" / "storage.toml").read_text())
     identifier, secret = (service.data / configuration["object_store_credentials"]).read_text().split()
@@ -65,7 +65,7 @@ def object_store(service):
     )
 
 
-def code_of(call, **arguments):
+def get_error_code(call, **arguments):
     """Return the error code of a call that fails."""
     with pytest.raises(ClientError) as refused:
         call(**arguments)
@@ -75,7 +75,7 @@ def code_of(call, **arguments):
 @pytest.mark.parametrize("size", [0, 1, 65_480, 65_481, 1_000_003])
 def test_an_object_comes_back_as_it_was(storage, bucket, size):
     """With what describes it, whole and in ranges."""
-    client, body = storage.s3(), os.urandom(size)
+    client, body = storage.create_s3_client(), os.urandom(size)
     described = {"ContentType": "text/x", "Metadata": {"color": "blue"}, "CacheControl": "no-cache"}
     client.put_object(Bucket=bucket, Key="key", Body=body, **described)
     answer = client.get_object(Bucket=bucket, Key="key")
@@ -86,18 +86,18 @@ def test_an_object_comes_back_as_it_was(storage, bucket, size):
         if size:
             part = client.get_object(Bucket=bucket, Key="key", Range=f"bytes={text}")
             assert (part["Body"].read(), part["ResponseMetadata"]["HTTPStatusCode"]) == (wanted, 206)
-    assert code_of(client.get_object, Bucket=bucket, Key="key", Range=f"bytes={size}-") == "InvalidRange"
+    assert get_error_code(client.get_object, Bucket=bucket, Key="key", Range=f"bytes={size}-") == "InvalidRange"
 
 
 @pytest.mark.parametrize("size", [10 * MEBIBYTE, 10 * MEBIBYTE + 1])
-def test_large_objects_travel_in_parts(storage, bucket, size):
+def test_large_objects_are_transferred_in_parts(storage, bucket, size):
     """Parallel, with a last part of any size; copies in parts too."""
-    client, body = storage.s3(), os.urandom(size)
-    client.upload_fileobj(io.BytesIO(body), bucket, "large", Config=IN_PARTS)
-    client.copy({"Bucket": bucket, "Key": "large"}, bucket, "copy", Config=IN_PARTS)
+    client, body = storage.create_s3_client(), os.urandom(size)
+    client.upload_fileobj(io.BytesIO(body), bucket, "large", Config=MULTIPART_CONFIG)
+    client.copy({"Bucket": bucket, "Key": "large"}, bucket, "copy", Config=MULTIPART_CONFIG)
     for key in ("large", "copy"):
         received = io.BytesIO()
-        client.download_fileobj(bucket, key, received, Config=IN_PARTS)
+        client.download_fileobj(bucket, key, received, Config=MULTIPART_CONFIG)
         assert received.getvalue() == body
     listed = client.list_objects_v2(Bucket=bucket)["Contents"]
     assert [(one["Key"], one["Size"]) for one in listed] == [("copy", size), ("large", size)]
@@ -105,8 +105,8 @@ def test_large_objects_travel_in_parts(storage, bucket, size):
 
 def test_an_object_can_be_read_part_by_part(storage, bucket):
     """As some clients download, which learn the number of parts from the first one."""
-    client, body, where = storage.s3(), os.urandom(11 * MEBIBYTE), {"Bucket": bucket, "Key": "key"}
-    client.upload_fileobj(io.BytesIO(body), bucket, "key", Config=IN_PARTS)
+    client, body, where = storage.create_s3_client(), os.urandom(11 * MEBIBYTE), {"Bucket": bucket, "Key": "key"}
+    client.upload_fileobj(io.BytesIO(body), bucket, "key", Config=MULTIPART_CONFIG)
     first = client.get_object(**where, PartNumber=1)
     assert first["ContentRange"] == f"bytes 0-{5 * MEBIBYTE - 1}/{len(body)}"
     others = [client.get_object(**where, PartNumber=number) for number in range(2, first["PartsCount"] + 1)]
@@ -115,17 +115,17 @@ def test_an_object_can_be_read_part_by_part(storage, bucket):
     assert (described["ContentLength"], described["PartsCount"]) == (MEBIBYTE, 3)
     told = client.get_object_attributes(**where, ObjectAttributes=["ObjectSize", "ObjectParts"])
     assert (told["ObjectSize"], [part["Size"] for part in told["ObjectParts"]["Parts"]][2]) == (len(body), MEBIBYTE)
-    assert code_of(client.get_object, **where, PartNumber=4) == "InvalidPartNumber"
-    assert code_of(client.get_object, **where, PartNumber=1, Range="bytes=0-1") == "InvalidRequest"
+    assert get_error_code(client.get_object, **where, PartNumber=4) == "InvalidPartNumber"
+    assert get_error_code(client.get_object, **where, PartNumber=1, Range="bytes=0-1") == "InvalidRequest"
     for content in (b"at once", b""):
         client.put_object(**where, Body=content)
         assert client.get_object(**where, PartNumber=1)["Body"].read() == content
         assert client.head_object(**where, PartNumber=1)["ContentLength"] == len(content)
 
 
-def test_names_are_those_of_the_client(storage, bucket):
+def test_unusual_object_keys_are_preserved_and_listed_in_order(storage, bucket):
     """Also those that an object store would take for folders; listings have them in order, page by page."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     keys = sorted(
         ["a", "a/", "a//b", "a/b", "a-b", "a.b", "../x", "./x", "[", "\\", "ü/é", "x y+z", "z/1", "z/2"], key=str.encode
     )
@@ -143,9 +143,9 @@ def test_names_are_those_of_the_client(storage, bucket):
     assert [one["Key"] for page in pages for one in page.get("Contents", ())] == [key for key in keys if "/" not in key]
 
 
-def test_versions_and_uploads_have_names_that_xml_cannot_write(storage, bucket):
+def test_versions_and_uploads_can_have_keys_with_characters_invalid_in_xml(storage, bucket):
     """The object store shows all of these alike, and a page that ended with one would skip others."""
-    s3 = storage.s3()
+    s3 = storage.create_s3_client()
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     names = ["a\x01\x1f", "a\x01\x1f", "a\x07", "a\t", "a\x1b/b", "ab", "a\ufffd", "a\uffff", "b"]
     versions = [(name, s3.put_object(Bucket=bucket, Key=name, Body=b"")["VersionId"]) for name in names]
@@ -162,7 +162,7 @@ def test_nothing_that_clients_send_is_logged(storage):
     """Also if it is not HTTP, or ends in the middle."""
     log = storage.data / "logs" / "storage.log"
     before = log.stat().st_size
-    address = urlsplit(storage.s3().meta.endpoint_url)
+    address = urlsplit(storage.create_s3_client().meta.endpoint_url)
     for sent in (b"secret\r\n\r\n", b"PUT /b/k HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nsecret\r\n"):
         with socket.create_connection((address.hostname, address.port), 30) as connection:
             connection.sendall(sent)
@@ -173,11 +173,11 @@ def test_nothing_that_clients_send_is_logged(storage):
 
 def test_a_bucket_is_deleted_when_no_version_is_left(storage, bucket):
     """Those of deleted objects could still be restored."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     client.put_object(Bucket=bucket, Key="key", Body=b"precious")
     client.delete_object(Bucket=bucket, Key="key")
-    assert code_of(client.delete_bucket, Bucket=bucket) == "BucketNotEmpty"
+    assert get_error_code(client.delete_bucket, Bucket=bucket) == "BucketNotEmpty"
     found = client.list_object_versions(Bucket=bucket)
     for one in found["Versions"] + found["DeleteMarkers"]:
         client.delete_object(Bucket=bucket, Key="key", VersionId=one["VersionId"])
@@ -187,7 +187,7 @@ def test_a_bucket_is_deleted_when_no_version_is_left(storage, bucket):
 
 def test_the_object_store_carries_out_lifecycle_rules(storage, bucket):
     """With the very commands that it runs once an hour."""
-    client, folder = storage.s3(), storage.data / "object-store"
+    client, folder = storage.create_s3_client(), storage.data / "object-store"
     for key in ("old/key", "new"):
         client.put_object(Bucket=bucket, Key=key, Body=b"x")
     rule = {"Status": "Enabled", "Filter": {"Prefix": "old/"}, "Expiration": {"Date": datetime(2026, 1, 1, tzinfo=UTC)}}
@@ -200,9 +200,9 @@ def test_the_object_store_carries_out_lifecycle_rules(storage, bucket):
     assert [one["Key"] for one in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["new"]
 
 
-def test_versions_tags_and_conditions_are_those_of_the_object_store(storage, bucket):
+def test_versioning_tags_and_conditional_requests_work_through_the_object_store(storage, bucket):
     """The service adds and hides its own."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     first = client.put_object(Bucket=bucket, Key="key", Body=b"one", Tagging="mine=1")["VersionId"]
     client.put_object(Bucket=bucket, Key="key", Body=b"second")
@@ -211,15 +211,17 @@ def test_versions_tags_and_conditions_are_those_of_the_object_store(storage, buc
         {"Key": "mine", "Value": "1"}
     ]
     assert [one["Size"] for one in client.list_object_versions(Bucket=bucket)["Versions"]] == [6, 3]
-    assert code_of(client.put_object, Bucket=bucket, Key="key", Body=b"x", IfNoneMatch="*") == "PreconditionFailed"
-    assert code_of(client.put_object, Bucket=bucket, Key="key", Body=b"x", Tagging="keystead=x") == "InvalidTag"
+    assert (
+        get_error_code(client.put_object, Bucket=bucket, Key="key", Body=b"x", IfNoneMatch="*") == "PreconditionFailed"
+    )
+    assert get_error_code(client.put_object, Bucket=bucket, Key="key", Body=b"x", Tagging="keystead=x") == "InvalidTag"
     assert client.delete_object(Bucket=bucket, Key="key")["DeleteMarker"]
-    assert code_of(client.get_object, Bucket=bucket, Key="key") == "NoSuchKey"
+    assert get_error_code(client.get_object, Bucket=bucket, Key="key") == "NoSuchKey"
 
 
-def test_an_object_is_locked_by_itself(storage):
+def test_a_legal_hold_applies_to_a_single_object(storage):
     """And not its bucket. Descriptions in any language come back, also from a copy."""
-    client, bucket = storage.s3(), f"documents-{next(NUMBERS)}"
+    client, bucket = storage.create_s3_client(), f"documents-{next(BUCKET_NUMBERS)}"
     client.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     where, named = {"Bucket": bucket, "Key": "a/key"}, 'attachment; filename="voilà"'
     client.put_object(**where, Body=b"x", ContentDisposition=named)
@@ -231,37 +233,37 @@ def test_an_object_is_locked_by_itself(storage):
     client.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
 
 
-def test_a_retention_ends_early_only_for_those_who_say_so(storage):
+def test_a_retention_ends_early_only_with_the_governance_bypass(storage):
     """With the permission for it, for one object and for many."""
-    client, bucket = storage.s3(), f"documents-{next(NUMBERS)}"
+    client, bucket = storage.create_s3_client(), f"documents-{next(BUCKET_NUMBERS)}"
     client.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     until = datetime.now(UTC) + timedelta(hours=1)
     where = {"Bucket": bucket, "Key": "key"}
     locked = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": until}
     versions = [client.put_object(**where, Body=b"x", **locked)["VersionId"] for _ in range(2)]
     sooner = {"Retention": {"Mode": "GOVERNANCE", "RetainUntilDate": until - timedelta(minutes=30)}}
-    assert code_of(client.put_object_retention, **where, VersionId=versions[0], **sooner) == "AccessDenied"
+    assert get_error_code(client.put_object_retention, **where, VersionId=versions[0], **sooner) == "AccessDenied"
     client.put_object_retention(**where, VersionId=versions[0], **sooner, BypassGovernanceRetention=True)
     listed = {"Bucket": bucket, "Delete": {"Objects": [{"Key": "key", "VersionId": one} for one in versions]}}
     assert len(client.delete_objects(**listed)["Errors"]) == 2
     assert len(client.delete_objects(**listed, BypassGovernanceRetention=True)["Deleted"]) == 2
 
 
-def test_etags_serve_as_conditions_and_are_no_md5(storage, bucket):
+def test_etags_work_in_conditions_and_are_not_md5_digests(storage, bucket):
     """Clients would compare it with that of the content, and take the object for damaged."""
-    client, where = storage.s3(), {"Bucket": bucket, "Key": "key"}
+    client, where = storage.create_s3_client(), {"Bucket": bucket, "Key": "key"}
     etag = client.put_object(**where, Body=b"one")["ETag"]
     assert "-" in etag
     copied = client.copy_object(Bucket=bucket, Key="copy", CopySource=where, CopySourceIfMatch=etag)
     assert "-" in copied["CopyObjectResult"]["ETag"]
     unless = {"CopySource": where, "CopySourceIfNoneMatch": etag}
-    assert code_of(client.copy_object, Bucket=bucket, Key="copy", **unless) == "PreconditionFailed"
+    assert get_error_code(client.copy_object, Bucket=bucket, Key="copy", **unless) == "PreconditionFailed"
     listed = {one["Key"]: one["ETag"] for one in client.list_objects_v2(Bucket=bucket)["Contents"]}
     assert listed == {"key": etag, "copy": copied["CopyObjectResult"]["ETag"]}
     assert client.get_object(**where, IfMatch=etag)["ETag"] == etag
-    assert code_of(client.get_object, **where, IfNoneMatch=etag) == "304"
+    assert get_error_code(client.get_object, **where, IfNoneMatch=etag) == "304"
     newer = client.put_object(**where, Body=b"two", IfMatch=etag)["ETag"]
-    assert code_of(client.put_object, **where, Body=b"three", IfMatch=etag) == "PreconditionFailed"
+    assert get_error_code(client.put_object, **where, Body=b"three", IfMatch=etag) == "PreconditionFailed"
     deleted = client.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "key", "ETag": newer}]})
     assert [one["Key"] for one in deleted["Deleted"]] == ["key"]
 
@@ -269,7 +271,7 @@ def test_etags_serve_as_conditions_and_are_no_md5(storage, bucket):
 @pytest.mark.parametrize("encoding", ["gzip", "deflate", "br"])
 def test_compressed_content_stays_compressed(storage, bucket, encoding):
     """Its encoding describes the object, and is nothing that the service has to undo."""
-    client, where = storage.s3(), {"Bucket": bucket, "Key": "key"}
+    client, where = storage.create_s3_client(), {"Bucket": bucket, "Key": "key"}
     for body in (gzip.compress(b"text " * 1000), b"of another encoding"):
         client.put_object(**where, Body=body, ContentEncoding=encoding)
         answer = client.get_object(**where)
@@ -278,15 +280,15 @@ def test_compressed_content_stays_compressed(storage, bucket, encoding):
 
 def test_a_wrong_checksum_stores_nothing(storage, bucket):
     """The object would otherwise be there before the mistake shows."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     wrong = {"ContentMD5": "XUFAKrxLKna5cZ2REBfFkg=="}
-    assert code_of(client.put_object, Bucket=bucket, Key="key", Body=b"not hello", **wrong) == "BadDigest"
-    assert code_of(client.get_object, Bucket=bucket, Key="key") == "NoSuchKey"
+    assert get_error_code(client.put_object, Bucket=bucket, Key="key", Body=b"not hello", **wrong) == "BadDigest"
+    assert get_error_code(client.get_object, Bucket=bucket, Key="key") == "NoSuchKey"
 
 
 def put_by_url(storage, where, body, **signed):
     """Upload by a presigned URL that has these parameters, as other SDKs sign it; return the status."""
-    client = storage.s3(signature_version="s3v4")
+    client = storage.create_s3_client(signature_version="s3v4")
     client.meta.events.register("before-sign.s3.PutObject", lambda request, **_: request.params.update(signed))
     url = client.generate_presigned_url("put_object", where)
     try:
@@ -296,32 +298,32 @@ def put_by_url(storage, where, body, **signed):
         return error.status
 
 
-def test_a_presigned_url_can_be_for_one_content(storage, bucket):
+def test_a_presigned_url_can_be_restricted_to_specific_content(storage, bucket):
     """The SDKs for Go and JavaScript sign its checksum there, and that of nothing if they do not know the content."""
     where, checksum = {"Bucket": bucket, "Key": "key"}, b64encode(sha256(b"this").digest()).decode()
     assert put_by_url(storage, where, b"other", **{"X-Amz-Checksum-Sha256": checksum}) == 400
-    assert code_of(storage.s3().get_object, **where) == "NoSuchKey"
+    assert get_error_code(storage.create_s3_client().get_object, **where) == "NoSuchKey"
     assert put_by_url(storage, where, b"this", **{"X-Amz-Checksum-Sha256": checksum}) == 200
     unknown = {"x-amz-checksum-crc32": "AAAAAA==", "x-amz-sdk-checksum-algorithm": "CRC32"}
     assert put_by_url(storage, where, b"anything", **unknown) == 200
 
 
-def test_a_client_that_leaves_stores_nothing(storage, bucket):
+def test_a_client_that_disconnects_stores_nothing(storage, bucket):
     """Half of an object is none."""
     where = {"Bucket": bucket, "Key": "key"}
-    url = urlsplit(storage.s3(signature_version="s3v4").generate_presigned_url("put_object", where))
+    url = urlsplit(storage.create_s3_client(signature_version="s3v4").generate_presigned_url("put_object", where))
     connection = http.client.HTTPConnection(url.netloc)
     connection.putrequest("PUT", f"{url.path}?{url.query}")
     connection.putheader("Content-Length", str(MEBIBYTE))
     connection.endheaders(b"x" * (MEBIBYTE // 2))
     connection.close()
-    assert code_of(storage.s3().get_object, **where) == "NoSuchKey"
+    assert get_error_code(storage.create_s3_client().get_object, **where) == "NoSuchKey"
 
 
 def test_a_bucket_can_be_in_the_host_name(storage, bucket):
     """As clients write it for every endpoint that has a name."""
     port = urlsplit(storage.environment["AWS_ENDPOINT_URL_S3"]).port
-    storage.s3().put_object(Bucket=bucket, Key="a/key", Body=SECRET)
+    storage.create_s3_client().put_object(Bucket=bucket, Key="a/key", Body=SECRET)
     client = boto3.client(
         "s3",
         endpoint_url=f"http://localhost:{port}",
@@ -338,9 +340,9 @@ def test_a_bucket_can_be_in_the_host_name(storage, bucket):
     connection.close()
 
 
-def test_browsers_may_ask_from_where_the_bucket_allows_it(storage, bucket):
+def test_cross_origin_requests_follow_the_cors_rules_of_the_bucket(storage, bucket):
     """Their first request has no signature. Without rules, nobody may."""
-    client, origin = storage.s3(signature_version="s3v4"), "https://shop.example"
+    client, origin = storage.create_s3_client(signature_version="s3v4"), "https://shop.example"
     connection = http.client.HTTPConnection(urlsplit(storage.environment["AWS_ENDPOINT_URL_S3"]).netloc)
 
     def allowed(method, operation, body=None, key="key"):
@@ -364,19 +366,19 @@ def test_browsers_may_ask_from_where_the_bucket_allows_it(storage, bucket):
     connection.close()
 
 
-def test_rules_about_prefixes_are_about_the_names_of_clients(storage, bucket):
+def test_lifecycle_rule_prefixes_are_translated_for_the_object_store(storage, bucket):
     """The object store has others."""
     rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "logs/2026."}, "Expiration": {"Days": 7}}
-    client = storage.s3()
+    client = storage.create_s3_client()
     client.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     assert client.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == [rule]
-    (stored,) = object_store(storage).get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+    (stored,) = create_object_store_client(storage).get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
     assert stored["Filter"]["Prefix"] == "logs.22026.1"
 
 
-def test_the_object_store_cannot_pass_off_anything_else(storage, bucket):
+def test_objects_altered_or_swapped_by_the_object_store_are_rejected(storage, bucket):
     """Neither altered, nor cut, nor another object: the client gets an error, and never content that looks whole."""
-    client, store = storage.s3(), object_store(storage)
+    client, store = storage.create_s3_client(), create_object_store_client(storage)
     body = os.urandom(200_000)
     client.put_object(Bucket=bucket, Key="one", Body=body)
     client.put_object(Bucket=bucket, Key="other", Body=body[::-1])
@@ -417,16 +419,21 @@ def test_nobody_can_plant_an_object(storage, bucket):
         1, has_parts=False, region=Region("us-east-1"), account=account, encrypted=made["CiphertextBlob"]
     )
     body = stream.ljust(compute_object_size(len(b"planted")), b"\0")
-    object_store(storage).put_object(Bucket=bucket, Key="planted", Body=body, Metadata={"keystead": data_key.encode()})
-    assert storage.s3().head_object(Bucket=bucket, Key="planted")["ContentLength"] == len(b"planted")
-    assert code_of(storage.s3().get_object, Bucket=bucket, Key="planted") == "KMS.InvalidCiphertextException"
+    create_object_store_client(storage).put_object(
+        Bucket=bucket, Key="planted", Body=body, Metadata={"keystead": data_key.encode()}
+    )
+    assert storage.create_s3_client().head_object(Bucket=bucket, Key="planted")["ContentLength"] == len(b"planted")
+    assert (
+        get_error_code(storage.create_s3_client().get_object, Bucket=bucket, Key="planted")
+        == "KMS.InvalidCiphertextException"
+    )
 
 
 def test_the_object_store_has_neither_plaintext_nor_keys(storage, bucket):
     """In no file, and in no log."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     client.put_object(Bucket=bucket, Key="secret", Body=SECRET * 3)
-    client.upload_fileobj(io.BytesIO(SECRET * 100_000), bucket, "large", Config=IN_PARTS)
+    client.upload_fileobj(io.BytesIO(SECRET * 100_000), bucket, "large", Config=MULTIPART_CONFIG)
     assert client.get_object(Bucket=bucket, Key="secret")["Body"].read() == SECRET * 3
     folders = (storage.data / "object-store", storage.data / "logs")
     read = [path.read_bytes() for folder in folders for path in folder.rglob("*") if path.is_file()]
@@ -434,9 +441,9 @@ def test_the_object_store_has_neither_plaintext_nor_keys(storage, bucket):
     assert not any(SECRET in content for content in read)
 
 
-def test_a_shredded_key_takes_its_objects_along(storage, bucket):
+def test_shredding_a_key_makes_its_objects_unreadable(storage, bucket):
     """Copies and old versions included, whatever the object store still has."""
-    client, kms, store = storage.s3(), storage.create_client(), object_store(storage)
+    client, kms, store = storage.create_s3_client(), storage.create_client(), create_object_store_client(storage)
     arn = kms.create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["Arn"]
     client.put_object(Bucket=bucket, Key="key", Body=SECRET, ServerSideEncryption="aws:kms", SSEKMSKeyId=arn)
     client.copy_object(
@@ -447,12 +454,12 @@ def test_a_shredded_key_takes_its_objects_along(storage, bucket):
     call_extension_operation(storage.endpoint, storage.environment, "ShredKey", {"KeyId": arn})
     store.put_object(Bucket=bucket, Key="restored", Body=content, Metadata=kept["Metadata"])
     for key in ("key", "copy", "restored"):
-        assert code_of(client.get_object, Bucket=bucket, Key=key) == "AccessDenied"
+        assert get_error_code(client.get_object, Bucket=bucket, Key=key) == "AccessDenied"
 
 
-def test_data_keys_are_encrypted_again_for_another_key(storage, bucket, tmp_path, monkeypatch):
+def test_data_keys_are_rewrapped_under_another_key(storage, bucket, tmp_path, monkeypatch):
     """All versions, without touching the objects; the former key is then needed no more."""
-    client, kms = storage.s3(), storage.create_client()
+    client, kms = storage.create_s3_client(), storage.create_client()
     before, after = (kms.create_key()["KeyMetadata"]["Arn"] for _ in range(2))
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for body in (b"one", b"two"):
@@ -460,7 +467,7 @@ def test_data_keys_are_encrypted_again_for_another_key(storage, bucket, tmp_path
     progress = tmp_path / "progress"
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
-    done = keystead("objects", "rewrap", bucket, "--key-id", after, "--progress", str(progress), "--json")
+    done = run_keystead_command("objects", "rewrap", bucket, "--key-id", after, "--progress", str(progress), "--json")
     assert json.loads(done.stdout) == {"bucket": bucket, "done": 2, "failed": 0}, done.stderr
     assert not progress.exists()
     kms.disable_key(KeyId=before)
@@ -477,9 +484,9 @@ def test_data_keys_are_encrypted_again_for_another_key(storage, bucket, tmp_path
         assert client.get_object_tagging(Bucket=bucket, Key=key)["TagSet"] == [{"Key": "mine", "Value": "1 + 2"}]
 
 
-def test_changes_undo_no_write(storage, bucket):
+def test_concurrent_tag_and_metadata_changes_do_not_undo_a_write(storage, bucket):
     """The object store writes an object's former content back if its tags or metadata change meanwhile."""
-    client, stops = storage.s3(), threading.Event()
+    client, stops = storage.create_s3_client(), threading.Event()
     client.put_object(Bucket=bucket, Key="hot", Body=b"0")
 
     def change():
@@ -505,10 +512,10 @@ def test_a_key_policy_can_let_a_service_store_and_not_read(storage, bucket, tmp_
         "Statement": [{"Effect": "Allow", "Action": ["s3:*", "kms:*"], "Resource": "*"}],
     }
     (tmp_path / "policy.json").write_text(json.dumps(allowed))
-    arn = principal_command(storage, "put", "user/collector", "--policy", str(tmp_path / "policy.json"), "--json")[
+    arn = run_principal_command(storage, "put", "user/collector", "--policy", str(tmp_path / "policy.json"), "--json")[
         "arn"
     ]
-    made = principal_command(storage, "key", "user/collector", "--json")
+    made = run_principal_command(storage, "key", "user/collector", "--json")
     root = {"AWS": arn.replace("user/collector", "root")}
     via = {"StringEquals": {"kms:ViaService": "s3.us-east-1.amazonaws.com"}}
     statements = [
@@ -525,17 +532,17 @@ def test_a_key_policy_can_let_a_service_store_and_not_read(storage, bucket, tmp_
         aws_secret_access_key=made["SecretAccessKey"],
     )
     collector.put_object(Bucket=bucket, Key="report", Body=SECRET, ServerSideEncryption="aws:kms", SSEKMSKeyId=key)
-    assert code_of(collector.get_object, Bucket=bucket, Key="report") == "AccessDenied"
-    assert storage.s3().get_object(Bucket=bucket, Key="report")["Body"].read() == SECRET
+    assert get_error_code(collector.get_object, Bucket=bucket, Key="report") == "AccessDenied"
+    assert storage.create_s3_client().get_object(Bucket=bucket, Key="report")["Body"].read() == SECRET
 
 
-def test_uses_through_the_service_are_counted_apart(storage, bucket):
+def test_key_usage_through_the_storage_service_is_counted_separately(storage, bucket):
     """By the customer's account, with the service that acted for him."""
-    client = storage.s3()
+    client = storage.create_s3_client()
     arn = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     client.put_object(Bucket=bucket, Key="key", Body=b"x", ServerSideEncryption="aws:kms", SSEKMSKeyId=arn)
     client.get_object(Bucket=bucket, Key="key")
-    counted = keystead("usage", "--key", arn, "--json", "--data", str(storage.data))
+    counted = run_keystead_command("usage", "--key", arn, "--json", "--data", str(storage.data))
     found = {(one["operation"], one["service"]): one["uses"] for one in json.loads(counted.stdout)}
     via = "s3.us-east-1.amazonaws.com"
     assert found == {("CreateKey", ""): 1, ("GenerateDataKey", via): 1, ("Decrypt", via): 1}
@@ -544,9 +551,9 @@ def test_uses_through_the_service_are_counted_apart(storage, bucket):
     assert used["Operation"] == "GenerateDataKey"
 
 
-def test_an_upload_has_the_checksums_that_its_sender_knows(storage, bucket):
+def test_a_multipart_upload_verifies_part_and_full_object_checksums(storage, bucket):
     """Of each part and of the whole, also if a part is a copy."""
-    client, body = storage.s3(), os.urandom(5 * MEBIBYTE)
+    client, body = storage.create_s3_client(), os.urandom(5 * MEBIBYTE)
     client.put_object(Bucket=bucket, Key="old", Body=body)
     where = {"Bucket": bucket, "Key": "new"}
     where["UploadId"] = client.create_multipart_upload(**where)["UploadId"]
@@ -555,9 +562,9 @@ def test_an_upload_has_the_checksums_that_its_sender_knows(storage, bucket):
     right, wrong = (b64encode(crc32(content).to_bytes(4, "big")).decode() for content in (body + b"end", b""))
     parts = [{"PartNumber": number, "ETag": part["ETag"]} for number, part in enumerate((copied, sent), 1)]
     whole = {"MultipartUpload": {"Parts": parts}, "ChecksumType": "FULL_OBJECT"}
-    assert code_of(client.complete_multipart_upload, **where, **whole, ChecksumCRC32=wrong) == "BadDigest"
+    assert get_error_code(client.complete_multipart_upload, **where, **whole, ChecksumCRC32=wrong) == "BadDigest"
     parts[1]["ChecksumCRC32"] = wrong
-    assert code_of(client.complete_multipart_upload, **where, **whole, ChecksumCRC32=right) == "InvalidPart"
+    assert get_error_code(client.complete_multipart_upload, **where, **whole, ChecksumCRC32=right) == "InvalidPart"
     del parts[1]["ChecksumCRC32"]
     client.complete_multipart_upload(**where, **whole, ChecksumCRC32=right)
     assert client.get_object(Bucket=bucket, Key="new")["Body"].read() == body + b"end"
@@ -565,20 +572,20 @@ def test_an_upload_has_the_checksums_that_its_sender_knows(storage, bucket):
 
 def test_an_upload_survives_the_death_of_the_service(storage, bucket):
     """Parts that were acknowledged are there, and the others can be sent again."""
-    client = storage.s3(retries={"total_max_attempts": 10, "mode": "standard"})
+    client = storage.create_s3_client(retries={"total_max_attempts": 10, "mode": "standard"})
     parts = [os.urandom(5 * MEBIBYTE), os.urandom(7)]
     upload = client.create_multipart_upload(Bucket=bucket, Key="key")["UploadId"]
     where = {"Bucket": bucket, "Key": "key", "UploadId": upload}
     etags = []
     for number, body in enumerate(parts, 1):
         etags.append({"PartNumber": number, "ETag": client.upload_part(**where, PartNumber=number, Body=body)["ETag"]})
-        storage.role("storage").kill()
+        storage.find_process("storage").kill()
     assert [(one["PartNumber"], one["Size"]) for one in client.list_parts(**where)["Parts"]] == [
         (1, 5 * MEBIBYTE),
         (2, 7),
     ]
     listed = {"MultipartUpload": {"Parts": etags}}
-    assert code_of(client.complete_multipart_upload, **where, **listed, MpuObjectSize=7) == "InvalidRequest"
+    assert get_error_code(client.complete_multipart_upload, **where, **listed, MpuObjectSize=7) == "InvalidRequest"
     expected = sum(map(len, parts))
     first, second = (client.complete_multipart_upload(**where, **listed, MpuObjectSize=expected) for _ in range(2))
     assert first["ETag"] == second["ETag"]
@@ -587,7 +594,7 @@ def test_an_upload_survives_the_death_of_the_service(storage, bucket):
 
 def test_memory_does_not_grow_with_objects(storage, bucket, tmp_path):
     """They pass through in pieces."""
-    client, role = storage.s3(), storage.role("storage")
+    client, role = storage.create_s3_client(), storage.find_process("storage")
     large = tmp_path / "large"
     with large.open("wb") as file:
         file.truncate(200 * MEBIBYTE)
@@ -595,7 +602,9 @@ def test_memory_does_not_grow_with_objects(storage, bucket, tmp_path):
     before = role.memory_info().rss
     client.upload_file(str(large), bucket, "large", Config=TransferConfig(multipart_threshold=1024 * MEBIBYTE))
     with urllib.request.urlopen(  # noqa: S310 - this host
-        storage.s3(signature_version="s3v4").generate_presigned_url("get_object", {"Bucket": bucket, "Key": "large"})
+        storage.create_s3_client(signature_version="s3v4").generate_presigned_url(
+            "get_object", {"Bucket": bucket, "Key": "large"}
+        )
     ) as answer:
         assert sum(len(piece) for piece in iter(lambda: answer.read(MEBIBYTE), b"")) == 200 * MEBIBYTE
     assert role.memory_info().rss - before < 48 * MEBIBYTE

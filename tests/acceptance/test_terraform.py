@@ -16,41 +16,41 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, aws, running_keystead
+from tests.acceptance.service import Service, run_aws_command, running_keystead
 
 pytestmark = pytest.mark.slow
 
 ROOT = "arn:aws:iam::000000000000:root"
 ALIAS = "alias/terraform/invoices"
 TAGS = [{"TagKey": "team", "TagValue": "red"}]
-DAYS = 90
+ROTATION_PERIOD_DAYS = 90
 
 
 @pytest.fixture
 def connect(service: Service, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
     """Return a function that makes a client configured only by the environment."""
-    return clients_of(service, monkeypatch)
+    return make_client_factory(service, monkeypatch)
 
 
-def clients_of(service: Service, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
+def make_client_factory(service: Service, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
     """Return the same for any service. The default session of boto3 would keep the credentials of another one."""
     for name, value in service.environment.items():
         monkeypatch.setenv(name, value)
     return boto3.Session().client
 
 
-def policy(*actions: str) -> str:
+def make_key_policy(*actions: str) -> str:
     """Return a key policy that allows the account these actions."""
     statement = {"Sid": "Account", "Effect": "Allow", "Principal": {"AWS": ROOT}, "Action": actions, "Resource": "*"}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-def trust(arn: str) -> str:
+def make_trust_policy(arn: str) -> str:
     """Return a trust policy that admits a user."""
     return json.dumps({"Statement": {"Effect": "Allow", "Principal": {"AWS": arn}, "Action": "sts:AssumeRole"}})
 
 
-def refreshed(kms: Any, key: str) -> dict[str, Any]:
+def read_key_as_provider(kms: Any, key: str) -> dict[str, Any]:
     """Return what the provider reads of a key and compares with the configuration."""
     rotation = kms.get_key_rotation_status(KeyId=key)
     return {
@@ -61,7 +61,7 @@ def refreshed(kms: Any, key: str) -> dict[str, Any]:
     }
 
 
-def aliases(kms: Any) -> Iterator[tuple[str, str]]:
+def list_aliases(kms: Any) -> Iterator[tuple[str, str]]:
     """Yield the names of all aliases, with their keys."""
     for page in kms.get_paginator("list_aliases").paginate():
         for alias in page["Aliases"]:
@@ -73,44 +73,48 @@ def test_a_key_and_its_alias_are_created_updated_and_destroyed(connect: Callable
     assert connect("sts").get_caller_identity()["Arn"] == ROOT
     kms = connect("kms")
     spec = {"KeySpec": "SYMMETRIC_DEFAULT", "KeyUsage": "ENCRYPT_DECRYPT", "BypassPolicyLockoutSafetyCheck": False}
-    made = kms.create_key(Description="invoices", Policy=policy("kms:*"), Tags=TAGS, **spec)
+    made = kms.create_key(Description="invoices", Policy=make_key_policy("kms:*"), Tags=TAGS, **spec)
     key = made["KeyMetadata"]["KeyId"]
-    kms.enable_key_rotation(KeyId=key, RotationPeriodInDays=DAYS)
+    kms.enable_key_rotation(KeyId=key, RotationPeriodInDays=ROTATION_PERIOD_DAYS)
     configured = {
         "description": "invoices",
-        "policy": json.loads(policy("kms:*")),
-        "rotation": (True, DAYS),
+        "policy": json.loads(make_key_policy("kms:*")),
+        "rotation": (True, ROTATION_PERIOD_DAYS),
         "tags": TAGS,
     }
-    assert refreshed(kms, key) == configured
+    assert read_key_as_provider(kms, key) == configured
     kms.create_alias(AliasName=ALIAS, TargetKeyId=key)
-    assert (ALIAS, key) in aliases(kms)
+    assert (ALIAS, key) in list_aliases(kms)
 
-    narrower = policy(
+    narrower = make_key_policy(
         "kms:Decrypt", "kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*", "kms:*Alias", "kms:Schedule*"
     )
     kms.update_key_description(KeyId=key, Description="old invoices")
     kms.put_key_policy(KeyId=key, PolicyName="default", Policy=narrower, BypassPolicyLockoutSafetyCheck=False)
-    assert refreshed(kms, key) == {**configured, "description": "old invoices", "policy": json.loads(narrower)}
+    assert read_key_as_provider(kms, key) == {
+        **configured,
+        "description": "old invoices",
+        "policy": json.loads(narrower),
+    }
 
     kms.delete_alias(AliasName=ALIAS)
     kms.schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
-    assert ALIAS not in dict(aliases(kms))
+    assert ALIAS not in dict(list_aliases(kms))
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "PendingDeletion"
 
 
 def test_a_key_for_a_new_role_is_created_and_destroyed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The provider goes on with what it has just made, and removes it in the reverse order, without a pause."""
     with running_keystead(tmp_path / "data", "--identity", "--identity-port", "0") as service:
-        connect = clients_of(service, monkeypatch)
+        connect = make_client_factory(service, monkeypatch)
         iam, kms = connect("iam"), connect("kms")
         user = iam.create_user(UserName="deployer", Path="/ci/")["User"]["Arn"]
-        role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=trust(user))["Role"]["Arn"]
+        role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=make_trust_policy(user))["Role"]["Arn"]
         uses = json.dumps({"Statement": {"Effect": "Allow", "Action": ["kms:Decrypt", "kms:Encrypt"], "Resource": "*"}})
         attached = iam.create_policy(PolicyName="uses-keys", PolicyDocument=uses)["Policy"]["Arn"]
         iam.attach_role_policy(RoleName="app", PolicyArn=attached)
         made = iam.create_access_key(UserName="deployer")["AccessKey"]
-        named = json.loads(policy("kms:*"))
+        named = json.loads(make_key_policy("kms:*"))
         named["Statement"].append(
             {"Effect": "Allow", "Principal": {"AWS": role}, "Action": "kms:GenerateDataKey", "Resource": "*"}
         )
@@ -142,7 +146,7 @@ def test_a_key_for_a_new_role_is_created_and_destroyed(tmp_path: Path, monkeypat
 
 
 def test_the_aws_cli_gets_the_caller_identity(service: Service) -> None:
-    answer = json.loads(aws(service, "get-caller-identity", of="sts").stdout)
+    answer = json.loads(run_aws_command(service, "get-caller-identity", of="sts").stdout)
     assert answer == {"UserId": "000000000000", "Account": "000000000000", "Arn": ROOT}
 
 

@@ -18,7 +18,7 @@ pytestmark = [
 GO = ("go", "-C", str(PROGRAMS / "go_terraform"), "run", ".")
 
 
-def test_it_reads_answers_and_errors_by_their_types(tmp_path: Path) -> None:
+def test_the_go_sdk_parses_responses_and_errors_into_their_types(tmp_path: Path) -> None:
     """The provider decides by them what it does next."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     with running_keystead(tmp_path / "data", "--identity", "--identity-port", "0") as service:

@@ -38,22 +38,22 @@ from tests.acceptance.probes import (
 )
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.recorded_client import Worker
-from tests.acceptance.service import REPOSITORY, keystead
+from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.certificates import create_localhost_certificate
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.postgresql import USER, PostgresqlServer, running_server
 from tests.simulators.history import CallOutcome, History
 from tests.simulators.invariants import check_invariants
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(choose_repetitions(1_200, 1_800))]
 
-CLIENTS = "10.77.0.1"
+CLIENT_ADDRESS = "10.77.0.1"
 """Where clients and the load balancer are."""
-DATABASES = ("10.77.0.11", "10.77.0.12")
+DATABASE_ADDRESSES = ("10.77.0.11", "10.77.0.12")
 HOSTS = {"host-a": "10.77.0.21", "host-b": "10.77.0.22", "host-c": "10.77.0.23"}
 PORT = 7600
-WORKERS = 3
-LATENCY = 0.2
+WORKER_COUNT = 3
+LATENCY_SECONDS = 0.2
 
 
 class Databases:
@@ -62,12 +62,16 @@ class Databases:
     def __init__(self, network: Network, folder: Path, stack: ExitStack) -> None:
         """They end with the stack."""
         self._network, self._stack = network, stack
-        self._places = {address: network.join(_port(address), address) for address in DATABASES}
-        self._primary_at, self._standby_at = DATABASES
-        certificate, key = create_localhost_certificate(folder, *(IPAddress(ip_address(one)) for one in DATABASES))
+        self._places = {
+            address: network.add_host(_make_interface_name(address), address) for address in DATABASE_ADDRESSES
+        }
+        self._primary_at, self._standby_at = DATABASE_ADDRESSES
+        certificate, key = create_localhost_certificate(
+            folder, *(IPAddress(ip_address(one)) for one in DATABASE_ADDRESSES)
+        )
         self.certificate = certificate
-        self.url = f"postgresql://keystead@{','.join(DATABASES)}/postgres?sslmode=verify-full&sslrootcert={certificate}"
-        with self._places[self._primary_at].entered():
+        self.url = f"postgresql://keystead@{','.join(DATABASE_ADDRESSES)}/postgres?sslmode=verify-full&sslrootcert={certificate}"
+        with self._places[self._primary_at].enter():
             self.primary = stack.enter_context(running_server())
             self.primary.stop("fast")
             for file in (certificate, key):
@@ -78,37 +82,37 @@ class Databases:
                     chown(copy, USER)
             with (self.primary.data / "pg_hba.conf").open("a") as rules:
                 rules.write("hostssl all all 10.77.0.0/24 trust\nhost replication all 10.77.0.0/24 trust\n")
-            self.primary.start(*_settings(self._primary_at))
+            self.primary.start(*_make_server_settings(self._primary_at))
         self._replicate()
 
     @contextmanager
-    def failed_over(self) -> Iterator[None]:
+    def fail_over(self) -> Iterator[None]:
         """Lose the host of the server that accepts writes, and let the other one take over. Then replicate again."""
         lost = self._primary_at
-        self._network.unplug(_port(lost))
+        self._network.unplug(_make_interface_name(lost))
         self.primary.stop()
         self._standby.promote()
         self.primary = self._standby
         self._primary_at, self._standby_at = self._standby_at, lost
         yield
-        self._network.plug(_port(lost))
+        self._network.plug(_make_interface_name(lost))
         self._replicate()
 
     def _replicate(self) -> None:
-        with self._places[self._standby_at].entered():
-            standby = self.primary.standby(*_settings(self._standby_at), source=self._primary_at)
+        with self._places[self._standby_at].enter():
+            standby = self.primary.run_standby(*_make_server_settings(self._standby_at), source=self._primary_at)
             self._standby: PostgresqlServer = self._stack.enter_context(standby)
         self.primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
         self.primary.query("SELECT pg_reload_conf()")
         wait_until(lambda: self.primary.query("SELECT sync_state FROM pg_stat_replication") == "sync")
 
 
-def _port(address: str) -> str:
+def _make_interface_name(address: str) -> str:
     """Return the name under which the network knows the host of a database server."""
     return f"database-{address.rpartition('.')[2]}"
 
 
-def _settings(address: str) -> tuple[str, ...]:
+def _make_server_settings(address: str) -> tuple[str, ...]:
     encryption = ("ssl=on", "ssl_cert_file=certificate.pem", "ssl_key_file=key.pem")
     return ("fsync=off", f"listen_addresses={address}", *encryption)
 
@@ -122,7 +126,7 @@ class Installation:
         self.hosts: dict[str, ProductionHost] = {}
         stack.callback(self._print_logs)
         self.network = Network()
-        stack.enter_context(self.network.join("clients", CLIENTS).entered())
+        stack.enter_context(self.network.add_host("clients", CLIENT_ADDRESS).enter())
         self.databases = Databases(self.network, folder, stack)
         self._places: dict[str, Namespace] = {}
         self._off: set[str] = set()
@@ -131,7 +135,7 @@ class Installation:
         certificates = [host.root / "etc" / "keystead" / "tls.pem" for host in self.hosts.values()]
         self._trusted = folder / "trusted.pem"
         self._trusted.write_text("".join(one.read_text() for one in certificates))
-        self._balance()
+        self._start_load_balancer()
         self.wait_until_all_serve()
 
     def _print_logs(self) -> None:
@@ -141,19 +145,19 @@ class Installation:
     def _add(self, name: str) -> None:
         """Make a host, and have the others and the domain accept it."""
         address = HOSTS[name]
-        self._places[name] = self.network.join(name, address)
+        self._places[name] = self.network.add_host(name, address)
         host = ProductionHost(self._folder / name[-1], address, PORT)
         self._stack.callback(host.kill)
         certificate = host.root / self.databases.certificate.relative_to("/")
         certificate.parent.mkdir(parents=True)
         certificate.write_bytes(self.databases.certificate.read_bytes())
-        serving = ("--name", name, "--host", address, "--tls-name", address, "--tls-name", CLIENTS)
+        serving = ("--name", name, "--host", address, "--tls-name", address, "--tls-name", CLIENT_ADDRESS)
         if self.hosts:
             self._join(name, host, serving)
         else:
             self._operator_key = str(host.root / "operator_key")
             database = ("--operator-key", self._operator_key, "--database", self.databases.url)
-            self._credentials = host.make("init", *serving, *database)
+            self._credentials = host.provision("init", *serving, *database)
             self.hosts[name] = host
         self.wait_until((host.root / "run" / "authentication" / "socket").exists)  # now it needs no other host
 
@@ -161,16 +165,16 @@ class Installation:
         first = self.hosts["host-a"]
         invitation = str(self._folder / f"{name}.json")
         run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
-        application = host.make("join", invitation, *serving, "--address", host.address)["application"]
+        application = host.provision("join", invitation, *serving, "--address", host.address)["application"]
         for other in self.hosts.values():
             run_json_command("host", "accept", application, "--root", str(other.root))
         self.hosts[name] = host
-        self.revive()
+        self.restart_ended_services()
         request = ("domain", "request", "--data", str(first.state), "--sign-with", self._operator_key)
-        done = keystead(*request, "add-host", application)
+        done = run_keystead_command(*request, "add-host", application)
         assert done.returncode == 0, done.stderr
 
-    def _balance(self) -> None:
+    def _start_load_balancer(self) -> None:
         """Start the load balancer with the configuration that users have."""
         text = (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text()
         for name, address in HOSTS.items():
@@ -186,7 +190,7 @@ class Installation:
         """Return a client of the load balancer, or of the front end of a host."""
         return boto3.client(
             "kms",
-            endpoint_url=f"https://{CLIENTS if name is None else HOSTS[name]}:{PORT}",
+            endpoint_url=f"https://{CLIENT_ADDRESS if name is None else HOSTS[name]}:{PORT}",
             verify=str(self._trusted),
             region_name=self._credentials["region"],
             aws_access_key_id=self._credentials["access_key_id"],
@@ -194,18 +198,18 @@ class Installation:
             config=Config(**config),
         )
 
-    def revive(self) -> None:
+    def restart_ended_services(self) -> None:
         """Start the roles that have ended, as systemd does."""
         for name, host in self.hosts.items():
             if name not in self._off:
-                with self._places[name].entered():
+                with self._places[name].enter():
                     host.start()
 
     def wait_until(self, condition: Callable[[], object]) -> None:
         """Return when the condition holds, and keep the hosts running until then."""
 
         def holds() -> object:
-            self.revive()
+            self.restart_ended_services()
             return condition()
 
         wait_until(holds)
@@ -216,12 +220,12 @@ class Installation:
             client = self.create_client(name, retries=SINGLE_ATTEMPT_RETRIES, connect_timeout=1)
             self.wait_until(lambda client=client: get_outcome(client.generate_random, NumberOfBytes=1) == "served")
 
-    def leader(self) -> str:
+    def find_leader(self) -> str:
         """Return the host whose coordinator leads."""
         return self.databases.primary.query("SELECT holder FROM leases")
 
     @contextmanager
-    def lost(self, name: str) -> Iterator[None]:
+    def cut_power(self, name: str) -> Iterator[None]:
         """Cut the power of a host, and start it again once the database has forgotten its connections."""
         self._off.add(name)
         self.network.unplug(name)
@@ -233,27 +237,27 @@ class Installation:
         self._off.remove(name)
 
     @contextmanager
-    def cut(self, name: str, *chains: str) -> Iterator[None]:
+    def drop_packets(self, name: str, *chains: str) -> Iterator[None]:
         """Drop what a host receives or sends."""
         self._places[name].drop(*chains)
         yield
-        self._places[name].drop_nothing()
+        self._places[name].stop_dropping()
 
     @contextmanager
-    def leader_stopped(self, _: str) -> Iterator[None]:
+    def freeze_leader(self, _: str) -> Iterator[None]:
         """Stop the leading coordinator until another one leads. When it wakes, it ends."""
-        name = self.leader()
+        name = self.find_leader()
         stopped = self.hosts[name].processes[COORDINATOR_SERVICE]
         stopped.send_signal(signal.SIGSTOP)
         try:
-            self.wait_until(lambda: self.leader() != name)
+            self.wait_until(lambda: self.find_leader() != name)
         finally:
             stopped.send_signal(signal.SIGCONT)
         stopped.wait(TIMEOUT_SECONDS)
         yield
 
     @contextmanager
-    def connections_ended(self, _: str) -> Iterator[None]:
+    def terminate_database_connections(self, _: str) -> Iterator[None]:
         """End every connection to the database."""
         self.databases.primary.query(
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'keystead'"
@@ -264,23 +268,23 @@ class Installation:
 Fault = Callable[[Installation, str], AbstractContextManager[None]]
 """Lets a part of an installation fail, and repairs it after the block. It may use the host that is named."""
 FAULTS: dict[str, Fault] = {
-    "a host is lost": Installation.lost,
-    "a host receives nothing": lambda site, host: site.cut(host, "INPUT"),
-    "a host sends nothing": lambda site, host: site.cut(host, "OUTPUT"),
-    "a host is cut off": lambda site, host: site.cut(host, "INPUT", "OUTPUT"),
-    "a host is slow to reach": lambda site, host: site.network.delayed(host, LATENCY),
-    "the leading coordinator stops, and wakes": Installation.leader_stopped,
-    "connections to the database end": Installation.connections_ended,
-    "the database's host is lost, and its standby takes over": lambda site, _: site.databases.failed_over(),
+    "a host is lost": Installation.cut_power,
+    "a host receives nothing": lambda site, host: site.drop_packets(host, "INPUT"),
+    "a host sends nothing": lambda site, host: site.drop_packets(host, "OUTPUT"),
+    "a host is cut off": lambda site, host: site.drop_packets(host, "INPUT", "OUTPUT"),
+    "a host is slow to reach": lambda site, host: site.network.add_latency(host, LATENCY_SECONDS),
+    "the leading coordinator stops, and wakes": Installation.freeze_leader,
+    "connections to the database end": Installation.terminate_database_connections,
+    "the database's host is lost, and its standby takes over": lambda site, _: site.databases.fail_over(),
 }
 
 
 def test_an_installation_on_three_hosts_survives_each_fault() -> None:
     """Each one is repaired before the next one."""
-    with fresh_seed() as seed, TemporaryDirectory() as folder, ExitStack() as stack:
+    with use_random_seed() as seed, TemporaryDirectory() as folder, ExitStack() as stack:
         dice = random.Random(seed)
         site, history = Installation(Path(folder), stack), History()
-        workers = [Worker(site, history, number, seed, REQUEST_INTERVAL_SECONDS) for number in range(WORKERS)]
+        workers = [Worker(site, history, number, seed, REQUEST_INTERVAL_SECONDS) for number in range(WORKER_COUNT)]
         closer = KeyDisabler(site)
         keys = [retry_until_success(site.create_client().create_key)["KeyMetadata"]["KeyId"] for _ in HOSTS]
         reading, writing = ([Probe(site, key, writes=writes) for key in keys] for writes in (False, True))
@@ -294,7 +298,7 @@ def test_an_installation_on_three_hosts_survives_each_fault() -> None:
             with FAULTS[fault](site, victim):
                 since = time.monotonic()
                 site.wait_until(lambda since=since: all(one.is_steady(since) for one in (*reading, *writing)))
-                failing = [max(one.failing_for(since) for one in probes) for probes in (reading, writing)]
+                failing = [max(one.measure_failure_seconds(since) for one in probes) for probes in (reading, writing)]
             site.wait_until_all_serve()
             calls = history.calls[before:]
             failed = dict(Counter(call.code for call in calls if call.fate is CallOutcome.UNKNOWN))
@@ -309,6 +313,6 @@ def test_an_installation_on_three_hosts_survives_each_fault() -> None:
             one.result()
         history.closing = time.monotonic()
         for worker in workers:
-            worker.read_again()
+            worker.decrypt_acknowledged_ciphertexts()
         check_invariants(history, staleness=MAX_STALENESS_SECONDS).require("I1", "I3", "I8", "I9")
-        closer.require_closed()
+        closer.assert_keys_are_disabled()

@@ -27,7 +27,11 @@ SOURCE = "folder//a source+more"
 @pytest.mark.parametrize("program", [GO, JAVA, JAVASCRIPT], ids=["Go", "Java", "JavaScript"])
 def test_an_sdk_uploads_in_parts_and_copies_one(storage: Service, program: Sequence[str]) -> None:
     """They read answers more strictly than boto3."""
-    client, bucket, body = storage.s3(), f"uploads-{program[0].rpartition('/')[2]}", os.urandom(5 * 1024 * 1024)
+    client, bucket, body = (
+        storage.create_s3_client(),
+        f"uploads-{program[0].rpartition('/')[2]}",
+        os.urandom(5 * 1024 * 1024),
+    )
     client.create_bucket(Bucket=bucket)
     client.put_object(Bucket=bucket, Key=SOURCE, Body=body)
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}

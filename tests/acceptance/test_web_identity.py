@@ -24,11 +24,11 @@ from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance import web_identity
 from tests.acceptance.aws_cli import start_aws_cli
-from tests.acceptance.service import keystead, read_status_json
+from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.acceptance.test_other_clients import BIN
 from tests.acceptance.web_identity import ACCOUNT_ARN_PREFIX, AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, Cluster
 from tests.acceptance.web_identity import make_pod_claims as claims
-from tests.simulators.web_tokens import forge_hmac_token, signed_token, unsigned_token
+from tests.simulators.web_tokens import forge_hmac_token, make_signed_token, make_unsigned_token
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity")]
 
@@ -40,7 +40,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield started
 
 
-def use(cluster: Cluster, environment: Mapping[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+def use_environment(cluster: Cluster, environment: Mapping[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Have this process use an environment in place of that of the root user."""
     for name in cluster.service.environment:
         monkeypatch.delenv(name, raising=False)
@@ -48,9 +48,9 @@ def use(cluster: Cluster, environment: Mapping[str, str], monkeypatch: pytest.Mo
         monkeypatch.setenv(name, value)
 
 
-def test_boto3_and_the_aws_cli_take_the_role_of_their_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_boto3_and_the_aws_cli_assume_the_role_of_their_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """With nothing but the variables that pods get."""
-    use(cluster, cluster.pod(), monkeypatch)
+    use_environment(cluster, cluster.make_pod_environment(), monkeypatch)
     kms = boto3.Session().client("kms")
     key = kms.create_key()["KeyMetadata"]["KeyId"]
     sealed = kms.encrypt(KeyId=key, Plaintext=b"pay 100 to Alice")["CiphertextBlob"]
@@ -64,18 +64,18 @@ def test_boto3_and_the_aws_cli_take_the_role_of_their_pod(cluster: Cluster, monk
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:aws_encryption_sdk")
-def test_the_encryption_sdk_takes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_encryption_sdk_assumes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     key = cluster.service.create_client().create_key()["KeyMetadata"]["Arn"]
-    use(cluster, cluster.pod(), monkeypatch)
+    use_environment(cluster, cluster.make_pod_environment(), monkeypatch)
     client = aws_encryption_sdk.EncryptionSDKClient()
     provider = StrictAwsKmsMasterKeyProvider(key_ids=[key], botocore_session=botocore.session.get_session())
     sealed, _ = client.encrypt(source=b"pay 100 to Alice", key_provider=provider)
     assert client.decrypt(source=sealed, key_provider=provider)[0] == b"pay 100 to Alice"
 
 
-def test_sops_takes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sops_assumes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     key = cluster.service.create_client().create_key()["KeyMetadata"]["Arn"]
-    use(cluster, cluster.pod(), monkeypatch)
+    use_environment(cluster, cluster.make_pod_environment(), monkeypatch)
     secrets = cluster.folder / "secrets.yaml"
     secrets.write_text("password: hunter2\n")
     subprocess.run([BIN / "sops", "encrypt", "--kms", key, "--in-place", secrets], check=True)
@@ -85,17 +85,21 @@ def test_sops_takes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.Mo
     )
 
 
-def test_a_new_key_of_the_provider_counts_at_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_key_of_the_provider_is_accepted_immediately(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The request waits for it."""
     for cluster.provider.key in (1, 2):
-        shown = cluster.provider.token(aud=AUDIENCE)
-        use(cluster, cluster.environment(shown, f"{ACCOUNT_ARN_PREFIX}:role/people"), monkeypatch)
+        shown = cluster.provider.make_id_token(aud=AUDIENCE)
+        use_environment(
+            cluster, cluster.make_token_environment(shown, f"{ACCOUNT_ARN_PREFIX}:role/people"), monkeypatch
+        )
         assert "/people/" in boto3.Session().client("sts").get_caller_identity()["Arn"]
-    shown = keystead("audit", "show", "--operation", "fetch-keys", "--json", "--data", str(cluster.service.data))
+    shown = run_keystead_command(
+        "audit", "show", "--operation", "fetch-keys", "--json", "--data", str(cluster.service.data)
+    )
     assert shown.stdout.count(" changed") == 2
 
 
-def test_a_captured_front_end_gets_no_session(cluster: Cluster) -> None:
+def test_a_compromised_front_end_gets_no_session(cluster: Cluster) -> None:
     """With its own operator key, and a valid token that it saw."""
     form = {
         "Action": "AssumeRoleWithWebIdentity",
@@ -103,12 +107,12 @@ def test_a_captured_front_end_gets_no_session(cluster: Cluster) -> None:
         "RoleArn": PAYMENTS_ROLE_ARN,
         "RoleSessionName": "pod",
     }
-    body = urlencode({**form, "WebIdentityToken": signed_token(claims())}).encode()
+    body = urlencode({**form, "WebIdentityToken": make_signed_token(claims())}).encode()
     asked = AuthenticationRequest(b"", b"", (), sha256(body), "", secure=True)
 
     async def status(role: str) -> int:
         address = f"unix:{cluster.service.data / 'run' / 'authentication.sock'}"
-        client = IdentityClient(UnixNetwork(), cluster.service.operator(role), address)
+        client = IdentityClient(UnixNetwork(), cluster.service.load_operator(role), address)
         try:
             return (await client.send_request(asked, body)).status
         finally:
@@ -119,32 +123,32 @@ def test_a_captured_front_end_gets_no_session(cluster: Cluster) -> None:
         asyncio.run(status("cryptography"))
 
 
-REFUSALS: Mapping[str, tuple[Callable[[], str], str, str]] = {
-    "expired": (lambda: signed_token(claims(exp=1_700_000_000)), "ExpiredTokenException", "Token expired"),
+INVALID_TOKEN_CASES: Mapping[str, tuple[Callable[[], str], str, str]] = {
+    "expired": (lambda: make_signed_token(claims(exp=1_700_000_000)), "ExpiredTokenException", "Token expired"),
     "foreign": (
-        lambda: signed_token(claims(iss="https://other.example")),
+        lambda: make_signed_token(claims(iss="https://other.example")),
         "InvalidIdentityToken",
         "No OpenIDConnect provider found",
     ),
     "for AWS": (
-        lambda: signed_token(claims(aud="sts.amazonaws.com")),
+        lambda: make_signed_token(claims(aud="sts.amazonaws.com")),
         "InvalidIdentityToken",
         "Incorrect token audience",
     ),
-    "forged": (lambda: signed_token(claims(), number=2), "InvalidIdentityToken", "signature"),
-    "unsigned": (lambda: unsigned_token(claims(), "RS256"), "InvalidIdentityToken", "signature"),
-    "none": (lambda: unsigned_token(claims()), "InvalidIdentityToken", "signature algorithm"),
+    "forged": (lambda: make_signed_token(claims(), number=2), "InvalidIdentityToken", "signature"),
+    "unsigned": (lambda: make_unsigned_token(claims(), "RS256"), "InvalidIdentityToken", "signature"),
+    "none": (lambda: make_unsigned_token(claims()), "InvalidIdentityToken", "signature algorithm"),
     "confused": (lambda: forge_hmac_token(claims()), "InvalidIdentityToken", "signature algorithm"),
-    "early": (lambda: signed_token(claims(nbf=2**33)), "IDPRejectedClaim", "not valid yet"),
-    "another subject": (lambda: signed_token(claims(sub=f"{SUBJECT}-2")), "AccessDenied", "Not authorized"),
+    "early": (lambda: make_signed_token(claims(nbf=2**33)), "IDPRejectedClaim", "not valid yet"),
+    "another subject": (lambda: make_signed_token(claims(sub=f"{SUBJECT}-2")), "AccessDenied", "Not authorized"),
 }
 """Makes a token, and says how it is refused."""
 
 
-@pytest.mark.parametrize("kind", REFUSALS)
+@pytest.mark.parametrize("kind", INVALID_TOKEN_CASES)
 def test_other_tokens_are_refused(cluster: Cluster, kind: str) -> None:
     """Each with the error that AWS has for it."""
-    make, code, message = REFUSALS[kind]
+    make, code, message = INVALID_TOKEN_CASES[kind]
     endpoint = cluster.service.environment["AWS_ENDPOINT_URL_STS"]
     sts = boto3.client("sts", "us-east-1", endpoint_url=endpoint, config=Config(signature_version=UNSIGNED))
     with pytest.raises(sts.exceptions.ClientError) as error:
@@ -157,28 +161,28 @@ def test_other_tokens_are_refused(cluster: Cluster, kind: str) -> None:
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_token_in_the_url_is_accepted_and_not_logged(cluster: Cluster, method: str) -> None:
     """The token ends with a line end, as in a file that ``echo`` wrote."""
-    token = signed_token(claims())
+    token = make_signed_token(claims())
     form = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "RoleSessionName": "pod"}
     address = urlsplit(cluster.service.environment["AWS_ENDPOINT_URL_STS"]).netloc
     for role, status in ((PAYMENTS_ROLE_ARN, 200), (f"{PAYMENTS_ROLE_ARN}-2", 403)):
         with closing(HTTPConnection(address)) as connection:
             connection.request(method, "/?" + urlencode({**form, "RoleArn": role, "WebIdentityToken": f"{token}\n"}))
             assert connection.getresponse().status == status
-    trail = keystead("audit", "show", "--json", "--data", str(cluster.service.data)).stdout
+    trail = run_keystead_command("audit", "show", "--json", "--data", str(cluster.service.data)).stdout
     assert "The role does not exist" in trail
-    assert token.rpartition(".")[2] not in trail + cluster.service.logs()
+    assert token.rpartition(".")[2] not in trail + cluster.service.read_logs()
 
 
 def test_issuer_list_and_status_show_why_keys_are_not_fetched(cluster: Cluster) -> None:
     url, data = f"{cluster.provider.url}/", ("--data", str(cluster.service.data))
     assert (
         "within seconds"
-        in keystead("principal", "issuer", "put", "slash", "--url", url, "--audience", "a", *data).stderr
+        in run_keystead_command("principal", "issuer", "put", "slash", "--url", url, "--audience", "a", *data).stderr
     )
     cause = f"calls itself {cluster.provider.url}: register exactly that URL"
     try:
-        while cause not in keystead("principal", "issuer", "list", *data).stdout:
+        while cause not in run_keystead_command("principal", "issuer", "list", *data).stdout:
             pass  # each command takes a while, and the test has a timeout
         assert cause in " ".join(read_status_json(cluster.service.data)["warnings"])
     finally:
-        keystead("principal", "issuer", "remove", "slash", *data)
+        run_keystead_command("principal", "issuer", "remove", "slash", *data)

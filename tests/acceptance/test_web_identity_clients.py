@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import pytest
 
 from tests.acceptance import web_identity
-from tests.acceptance.service import keystead
+from tests.acceptance.service import run_keystead_command
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.effort import choose_repetitions
 
@@ -22,7 +22,7 @@ GO = ("go", "-C", str(PROGRAMS / "go_web_identity"), "run", ".")
 JAVA = ("mvn", "-q", "-B", "-f", str(PROGRAMS / "java_web_identity"), "compile", "exec:java")
 JAVASCRIPT = (str(BIN / "node"), str(PROGRAMS / "javascript_web_identity.js"))
 all_sdks = pytest.mark.parametrize("program", [GO, JAVA, JAVASCRIPT], ids=["Go", "Java", "JavaScript"])
-FURTHER = f"{web_identity.ACCOUNT_ARN_PREFIX}:role/deploy"
+CHAINED_ROLE_ARN = f"{web_identity.ACCOUNT_ARN_PREFIX}:role/deploy"
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +32,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[web_identity.C
         yield started
 
 
-def random_bytes(program: Sequence[str], environment: Mapping[str, str]) -> None:
+def fetch_random_bytes(program: Sequence[str], environment: Mapping[str, str]) -> None:
     """Have a program print random bytes of the service, with no other variables for AWS clients than these."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
     ended = subprocess.run(program, capture_output=True, text=True, check=False, env={**inherited, **environment})
@@ -41,24 +41,24 @@ def random_bytes(program: Sequence[str], environment: Mapping[str, str]) -> None
 
 
 @all_sdks
-def test_an_sdk_takes_the_role_of_its_pod(cluster: web_identity.Cluster, program: Sequence[str]) -> None:
+def test_an_sdk_assumes_the_role_of_its_pod(cluster: web_identity.Cluster, program: Sequence[str]) -> None:
     """With nothing but the variables that pods get."""
-    random_bytes(program, cluster.pod())
+    fetch_random_bytes(program, cluster.make_pod_environment())
 
 
 @all_sdks
-def test_an_sdk_takes_the_role_of_its_profile(cluster: web_identity.Cluster, program: Sequence[str]) -> None:
+def test_an_sdk_assumes_the_role_of_its_profile(cluster: web_identity.Cluster, program: Sequence[str]) -> None:
     """With the credentials that another profile leads to."""
     trust = {"Effect": "Allow", "Principal": {"AWS": web_identity.PAYMENTS_ROLE_ARN}, "Action": "sts:AssumeRole"}
     (cluster.folder / "further").write_text(json.dumps({"Statement": trust}))
     files = ("--trust", str(cluster.folder / "further"), "--policy", str(cluster.folder / "policy"))
-    put = keystead("principal", "put", "role/deploy", *files, "--data", str(cluster.service.data))
+    put = run_keystead_command("principal", "put", "role/deploy", *files, "--data", str(cluster.service.data))
     assert put.returncode == 0, put.stderr
-    pod = cluster.pod()
+    pod = cluster.make_pod_environment()
     config = cluster.folder / "config"
     config.write_text(
         f"[profile pod]\nrole_arn = {pod.pop('AWS_ROLE_ARN')}\n"
         f"web_identity_token_file = {pod.pop('AWS_WEB_IDENTITY_TOKEN_FILE')}\n"
-        f"[profile deploy]\nrole_arn = {FURTHER}\nsource_profile = pod\n"
+        f"[profile deploy]\nrole_arn = {CHAINED_ROLE_ARN}\nsource_profile = pod\n"
     )
-    random_bytes(program, {**pod, "AWS_CONFIG_FILE": str(config), "AWS_PROFILE": "deploy"})
+    fetch_random_bytes(program, {**pod, "AWS_CONFIG_FILE": str(config), "AWS_PROFILE": "deploy"})

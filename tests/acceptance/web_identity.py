@@ -9,10 +9,10 @@ from typing import Any
 
 import msgspec
 
-from tests.acceptance.service import Service, keystead, running_keystead
+from tests.acceptance.service import Service, run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import IdentityProvider
-from tests.simulators.web_tokens import key_set, signed_token
+from tests.simulators.web_tokens import make_key_set, make_signed_token
 
 ISSUER_URL = "https://kubernetes.default.svc.cluster.local"
 AUDIENCE = "https://keys.example.com"
@@ -29,11 +29,11 @@ class Cluster(msgspec.Struct, frozen=True):
     provider: IdentityProvider
     folder: Path
 
-    def pod(self) -> dict[str, str]:
+    def make_pod_environment(self) -> dict[str, str]:
         """Return the environment of a new pod."""
-        return self.environment(signed_token(make_pod_claims()), PAYMENTS_ROLE_ARN)
+        return self.make_token_environment(make_signed_token(make_pod_claims()), PAYMENTS_ROLE_ARN)
 
-    def environment(self, token: str, role: str) -> dict[str, str]:
+    def make_token_environment(self, token: str, role: str) -> dict[str, str]:
         """Return the environment of a program with a token."""
         file = self.folder / "token"
         file.write_text(token)
@@ -66,7 +66,7 @@ def running_cluster(folder: Path) -> Iterator[Cluster]:
     provider = IdentityProvider(certificate)
     host = provider.url.removeprefix("https://")
     for name, content in {
-        "keys": json.dumps(key_set()),
+        "keys": json.dumps(make_key_set()),
         "policy": json.dumps(_POLICY),
         "payments": make_trust_policy("shop", SUBJECT),
         "people": make_trust_policy(host, provider.claims["sub"]),
@@ -82,7 +82,7 @@ def running_cluster(folder: Path) -> Iterator[Cluster]:
     try:
         with running_keystead(folder / "data", *options, environment={"SSL_CERT_FILE": str(certificate[0])}) as service:
             for command in commands:
-                ended = keystead("principal", *command, "--data", str(service.data))
+                ended = run_keystead_command("principal", *command, "--data", str(service.data))
                 assert ended.returncode == 0, ended.stderr
             yield Cluster(service, provider, folder)
     finally:

@@ -43,7 +43,7 @@ class Cluster:
         """The address of the operator's machine."""
         self._hosts = hosts
 
-    def shell(self, *commands: str) -> list[str]:
+    def build_shell_command(self, *commands: str) -> list[str]:
         """Return a command line that runs these commands with the cluster's host names resolvable."""
         entering = (
             shlex.join(("mount", "--bind", str(self._hosts), "/etc/hosts")),
@@ -56,7 +56,7 @@ class Cluster:
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run shell commands until one fails."""
         return subprocess.run(
-            self.shell(*commands),
+            self.build_shell_command(*commands),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -67,12 +67,12 @@ class Cluster:
     def type(self, *commands: str) -> str:
         """Run shell commands and return their output; fail if one of them fails."""
         ended = self.attempt(*commands)
-        assert ended.returncode == 0, "\n".join((self.kubelet.logs(), *commands, ended.stdout, ended.stderr))
+        assert ended.returncode == 0, "\n".join((self.kubelet.read_logs(), *commands, ended.stdout, ended.stderr))
         return ended.stdout.strip()
 
 
 @contextmanager
-def new_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = False) -> Iterator[Cluster]:
+def run_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = False) -> Iterator[Cluster]:
     """Run a cluster within the block, in which this thread is on the operator's machine.
 
     Pods know that machine as ``db.example`` and ``bucket.example``. The operator's directory has ``deploy`` of the
@@ -93,10 +93,10 @@ def new_cluster(folder: Path, images: Mapping[str, Image], *, is_ipv6: bool = Fa
     machine = f"{prefix}1"
     names = HostsFile(folder / "hosts", dict.fromkeys(("db.example", "bucket.example", ISSUER_HOST), machine))
     with (
-        network.join("machine", machine).entered(),
+        network.add_host("machine", machine).enter(),
         _run_database(desk, machine),
         run_control_plane(folder / "control", machine) as api,
-        Kubelet(api, folder, network, names, images).started(prefix) as kubelet,
+        Kubelet(api, folder, network, names, images).run_pods(prefix) as kubelet,
     ):
         yield Cluster(kubelet, desk, names.file, environment, machine)
 

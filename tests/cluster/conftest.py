@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.acceptance.service import REPOSITORY
-from tests.cluster.cluster import Cluster, new_cluster
+from tests.cluster.cluster import Cluster, run_cluster
 from tests.cluster.containers import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image
 
 
@@ -29,5 +29,5 @@ def images(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Image]:
 
 @pytest.fixture
 def cluster(tmp_path, images) -> Iterator[Cluster]:
-    with new_cluster(tmp_path / "cluster", images) as started:
+    with run_cluster(tmp_path / "cluster", images) as started:
         yield started

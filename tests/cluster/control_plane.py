@@ -38,7 +38,7 @@ def find_program(name: str) -> Path:
     return PROGRAM_DIRECTORY / name
 
 
-def eventually(found: Callable[[], T], what: str) -> T:
+def poll_until(found: Callable[[], T], what: str) -> T:
     """Poll until a function returns a true result, and return that result."""
     limit = time.monotonic() + TIMEOUT_SECONDS
     while not (result := found()):
@@ -72,7 +72,7 @@ class Api:
         self._tls = ssl.create_default_context(cafile=certificate)
         self._token = token
 
-    def ask(self, method: str, path: str, body: KubeObject | None = None) -> KubeObject:
+    def send_request(self, method: str, path: str, body: KubeObject | None = None) -> KubeObject:
         """Return the response; it is empty if the object does not exist or was replaced."""
         kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": f"application/{kind}"}
@@ -86,12 +86,12 @@ class Api:
             raise ConnectionError(f"{method} {path}: {content.decode()}")
         return json.loads(content) if content.startswith(b"{") else {"text": content}
 
-    def all(self, path: str) -> list[KubeObject]:
-        return self.ask("GET", path)["items"]
+    def list_objects(self, path: str) -> list[KubeObject]:
+        return self.send_request("GET", path)["items"]
 
     def is_ready(self) -> bool:
         with suppress(OSError):
-            return bool(self.ask("GET", "/readyz"))
+            return bool(self.send_request("GET", "/readyz"))
         return False
 
 
@@ -135,7 +135,7 @@ def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
             f"--service-cluster-ip-range={'fd00:96::/112' if ':' in address else '10.96.0.0/24'}",
             "--disable-admission-plugins=TaintNodesByCondition",  # nothing watches the nodes, to remove the taints
         )
-        eventually(api.is_ready, "the API server")
+        poll_until(api.is_ready, "the API server")
         alone = (f"--kubeconfig={configuration}", "--leader-elect=false", "--secure-port=0")
         start("kube-controller-manager", *alone, f"--controllers={_CONTROLLERS}", f"--root-ca-file={certificate}")
         start("kube-scheduler", *alone)

@@ -31,23 +31,23 @@ class Kubelet:
         self._threads = ThreadPoolExecutor(_MAX_PODS)
         self._work: list[Future[None]] = []
 
-    def running(self) -> dict[str, Pod]:
+    def get_running_pods(self) -> dict[str, Pod]:
         return {pod.name: pod for pod in list(self.pods.values()) if not pod.is_deleted.is_set()}
 
-    def logs(self) -> str:
+    def read_logs(self) -> str:
         """Return the last lines of the containers that run."""
-        files = sorted(file for pod in self.running().values() for file in pod.folder.glob("*.log"))
+        files = sorted(file for pod in self.get_running_pods().values() for file in pod.folder.glob("*.log"))
         return "\n".join(f"== {file}\n{file.read_text()[-1000:]}" for file in files)
 
     @contextmanager
-    def started(self, address_prefix: str) -> Iterator["Kubelet"]:
+    def run_pods(self, address_prefix: str) -> Iterator["Kubelet"]:
         """Run pods within the block. The address of each is ``address_prefix`` followed by a number."""
         capacity = {"cpu": "16", "memory": "64Gi", "pods": "100"}
         for name in _NODES:
             metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
-            self._api.ask("POST", "/api/v1/nodes", {"metadata": metadata, "status": {"capacity": capacity}})
+            self._api.send_request("POST", "/api/v1/nodes", {"metadata": metadata, "status": {"capacity": capacity}})
         ending = threading.Event()
-        following = self._threads.submit(self._follow, address_prefix, ending)
+        following = self._threads.submit(self._sync_pods, address_prefix, ending)
         try:
             yield self
         finally:
@@ -61,11 +61,15 @@ class Kubelet:
             for one in (following, *self._work):
                 one.result()
 
-    def _follow(self, address_prefix: str, ending: threading.Event) -> None:
+    def _sync_pods(self, address_prefix: str, ending: threading.Event) -> None:
         while not ending.wait(2):
             volumes.provision(self._api, self.disks)
-            self._names.follow(self._api)
-            found = {one["metadata"]["uid"]: one for one in self._api.all("/api/v1/pods") if "nodeName" in one["spec"]}
+            self._names.sync_with_endpoints(self._api)
+            found = {
+                one["metadata"]["uid"]: one
+                for one in self._api.list_objects("/api/v1/pods")
+                if "nodeName" in one["spec"]
+            }
             new = [self._admit(one, address_prefix) for uid, one in found.items() if uid not in self.pods]
             self._enforce_policies()
             self._work += [self._threads.submit(self._run, pod) for pod in new]
@@ -73,13 +77,15 @@ class Kubelet:
                 is_wanted = uid in found and "deletionTimestamp" not in found[uid]["metadata"]
                 if not is_wanted and not pod.is_deleted.is_set():
                     pod.is_deleted.set()
-                    self.stopped.append((pod.name, {name for name, one in self.running().items() if one.is_ready}))
+                    self.stopped.append(
+                        (pod.name, {name for name, one in self.get_running_pods().items() if one.is_ready})
+                    )
 
     def _admit(self, found: KubeObject, address_prefix: str) -> Pod:
         address = f"{address_prefix}{_FIRST_ADDRESS + len(self.pods)}"
         folder = self._folder / "pods" / f"{found['metadata']['name']}.{len(self.pods)}"
         folder.mkdir(parents=True)
-        pod = Pod(self._api, found, folder, self._network.join(_name_interface(address), address), address)
+        pod = Pod(self._api, found, folder, self._network.add_host(_name_interface(address), address), address)
         self.pods[found["metadata"]["uid"]] = pod
         return pod
 
@@ -88,9 +94,9 @@ class Kubelet:
         self._network.unplug(_name_interface(pod.address))
 
     def _enforce_policies(self) -> None:
-        policies = self._api.all("/apis/networking.k8s.io/v1/networkpolicies")
+        policies = self._api.list_objects("/apis/networking.k8s.io/v1/networkpolicies")
         pods = {pod.address: pod.found for pod in self.pods.values()}
-        for pod in self.running().values():
+        for pod in self.get_running_pods().values():
             if (rules := networking.make_firewall_rules(pod.address, policies, pods)) != pod.rules:
                 networking.apply_firewall_rules(pod.network, pod.address, rules)
                 pod.rules = rules

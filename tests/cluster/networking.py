@@ -28,8 +28,8 @@ class HostsFile:
         file.touch()
         self._write()
 
-    def follow(self, api: Api) -> None:
-        for one in api.all("/apis/discovery.k8s.io/v1/endpointslices"):
+    def sync_with_endpoints(self, api: Api) -> None:
+        for one in api.list_objects("/apis/discovery.k8s.io/v1/endpointslices"):
             labels, now = one["metadata"]["labels"], time.monotonic()
             service = labels["kubernetes.io/service-name"]
             names = f"{service}.{one['metadata']['namespace']}.svc {service}"
@@ -58,7 +58,7 @@ def make_firewall_rules(address: str, policies: Sequence[KubeObject], pods: Mapp
     anywhere = "::/0" if ":" in address else "0.0.0.0/0"
     lines = ["-A INPUT -i lo -j ACCEPT", "-A OUTPUT -o lo -j ACCEPT"]
     for kind, field, chain in (("Ingress", "from", "INPUT -s"), ("Egress", "to", "OUTPUT -d")):
-        applying = [one for one in own if kind in one["policyTypes"] and _matches_selector(one["podSelector"], pod)]
+        applying = [one for one in own if kind in one["policyTypes"] and _is_selected(one["podSelector"], pod)]
         allowed = [
             (peer, f"-p tcp --dport {port['port']} -j ACCEPT")
             for policy in applying
@@ -81,7 +81,7 @@ def make_firewall_rules(address: str, policies: Sequence[KubeObject], pods: Mapp
 
 def apply_firewall_rules(network: Namespace, address: str, rules: str) -> None:
     program = "ip6tables-restore" if ":" in address else "iptables-restore"
-    with network.entered():
+    with network.enter():
         subprocess.run([program, "-w"], input=rules, text=True, check=True)
 
 
@@ -90,11 +90,11 @@ def _select_pods(peer: KubeObject, own_namespace: str, pods: Mapping[str, KubeOb
     namespaces = peer.get("namespaceSelector", {"matchLabels": {_NAMESPACE_LABEL: own_namespace}})
     for address, pod in pods.items():
         namespace = {"metadata": {"labels": {_NAMESPACE_LABEL: pod["metadata"]["namespace"]}}}
-        if _matches_selector(namespaces, namespace) and _matches_selector(peer.get("podSelector", {}), pod):
+        if _is_selected(namespaces, namespace) and _is_selected(peer.get("podSelector", {}), pod):
             yield address
 
 
-def _matches_selector(selector: KubeObject, pod: KubeObject) -> bool:
+def _is_selected(selector: KubeObject, pod: KubeObject) -> bool:
     labels = pod["metadata"].get("labels", {})
     expressions = selector.get("matchExpressions", ())
     assert all(one["operator"] == "In" for one in expressions)

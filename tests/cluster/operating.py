@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests import object_store
 from tests.cluster.cluster import MACHINE_ADDRESS, Cluster
-from tests.cluster.control_plane import eventually, run_background_process
+from tests.cluster.control_plane import poll_until, run_background_process
 from tests.hosts import pages
 
 PLAINTEXT = "an old secret"
@@ -68,7 +68,9 @@ def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
     client = shlex.join(("exec", sys.executable, "-I", str(Path(__file__).with_name("decrypting.py"))))
     connecting = [line for line in read_section_commands("Connect a client") if line.startswith("export ")]
     failed: list[tuple[float, str]] = []
-    with subprocess.Popen(cluster.shell(*connecting, client), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        cluster.build_shell_command(*connecting, client), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
         yield failed
         outcomes = json.loads(process.communicate()[0])
     assert outcomes
@@ -77,7 +79,7 @@ def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
 
 def list_image_tags(cluster: Cluster) -> dict[str, str]:
     """Return the tag of each pod's image."""
-    running = cluster.kubelet.running()
+    running = cluster.kubelet.get_running_pods()
     return {name: pod.found["spec"]["containers"][0]["image"].rpartition(":")[2] for name, pod in running.items()}
 
 
@@ -92,16 +94,16 @@ def running_bucket(cluster: Cluster) -> Iterator[None]:
     """Run an object store with the bucket ``kept``; the file ``bucket.env`` is for its clients."""
     (cluster.desk / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in BUCKET_ENVIRONMENT.items()))
     with object_store.running_object_store(cluster.desk.parent / "bucket", MACHINE_ADDRESS):
-        eventually(lambda: cluster.attempt(f"{S3_COMMAND} mb s3://kept").returncode == 0, "the bucket")
+        poll_until(lambda: cluster.attempt(f"{S3_COMMAND} mb s3://kept").returncode == 0, "the bucket")
         yield
 
 
 @contextmanager
-def forwarding(cluster: Cluster, port: int, loopback_port: int) -> Iterator[None]:
+def run_port_forwarder(cluster: Cluster, port: int, loopback_port: int) -> Iterator[None]:
     """Let pods reach a server on the loopback interface of the operator's machine, at a port of that machine."""
     command = (sys.executable, "-I", FORWARDER, cluster.address, str(port), "127.0.0.1", str(loopback_port))
     with run_background_process(cluster.desk.parent / "forwarding.log", *command):
-        eventually(lambda: cluster.attempt(f": < /dev/tcp/{cluster.address}/{port}").returncode == 0, "the forwarder")
+        poll_until(lambda: cluster.attempt(f": < /dev/tcp/{cluster.address}/{port}").returncode == 0, "the forwarder")
         yield
 
 

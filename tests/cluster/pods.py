@@ -49,7 +49,7 @@ class Container:
         self._stopping.set()
         if self.thread.is_alive() and self._process is not None:
             if hook := self.spec.get("lifecycle", {}).get("preStop"):
-                self._succeeds(hook, deadline - time.monotonic())
+                self._try_action(hook, deadline - time.monotonic())
             with suppress(psutil.NoSuchProcess):
                 for bubblewrap in psutil.Process(self._process.pid).children():
                     for first in bubblewrap.children():
@@ -92,7 +92,7 @@ class Container:
                     with _PROBE_SLOTS:
                         if self._stopping.is_set():
                             break
-                        failures[kind] = 0 if self._succeeds(probe, TIMEOUT_SECONDS) else failures[kind] + 1
+                        failures[kind] = 0 if self._try_action(probe, TIMEOUT_SECONDS) else failures[kind] + 1
                     due[kind] = time.monotonic() + probe["periodSeconds"]
                     has_failed = failures[kind] >= probe["failureThreshold"]
                     if kind == "readinessProbe":
@@ -102,7 +102,7 @@ class Container:
             threading.Event().wait(_POLL_INTERVAL_SECONDS)
         return process.returncode
 
-    def _succeeds(self, action: KubeObject, seconds: float) -> bool:
+    def _try_action(self, action: KubeObject, seconds: float) -> bool:
         try:
             if "exec" in action:
                 command = [self.entrance, *action["exec"]["command"]]
@@ -110,7 +110,7 @@ class Container:
             (port,) = [one["containerPort"] for one in self.spec["ports"] if one["name"] == action["httpGet"]["port"]]
             unverified = ssl._create_unverified_context()  # noqa: S323, SLF001 - as a kubelet does
             connection = HTTPSConnection(self._address, port, context=unverified, timeout=seconds)
-            with self._network.entered(), closing(connection):
+            with self._network.enter(), closing(connection):
                 connection.request("GET", action["httpGet"]["path"])
                 return connection.getresponse().status < 400
         except (OSError, HTTPException, subprocess.TimeoutExpired):
@@ -133,29 +133,29 @@ class Pod:
 
     @property
     def is_ready(self) -> bool:
-        lasting = [self.containers.get(one["name"]) for one in (*self._sidecars(), *self._spec["containers"])]
+        lasting = [self.containers.get(one["name"]) for one in (*self._list_sidecars(), *self._spec["containers"])]
         return not self.is_deleted.is_set() and all(one and one.is_ready for one in lasting)
 
     def run(self, images: Mapping[str, Image], hosts: Path, disks: Path) -> None:
         """Run it until it is deleted, and then let the API server forget it."""
-        self._until(lambda: self._prepare(images, hosts, disks))
+        self._report_status_until(lambda: self._prepare(images, hosts, disks))
         for spec in self._spec.get("initContainers", ()):
             container = self._start(spec)
-            if container and spec not in self._sidecars():
-                self._until(lambda one=container: one.status == 0)
+            if container and spec not in self._list_sidecars():
+                self._report_status_until(lambda one=container: one.status == 0)
         started = [container for spec in self._spec["containers"] if (container := self._start(spec))]
-        self._until(lambda: all(one.status is not None for one in started))
+        self._report_status_until(lambda: all(one.status is not None for one in started))
         has_succeeded = all(one.status == 0 for one in started)
         self._stop()
         self._report("Succeeded" if has_succeeded else "Failed")
         self.is_deleted.wait()
         own = {"uid": self.found["metadata"]["uid"]}
-        self._api.ask("DELETE", self._path, {"gracePeriodSeconds": 0, "preconditions": own})
+        self._api.send_request("DELETE", self._path, {"gracePeriodSeconds": 0, "preconditions": own})
 
-    def _sidecars(self) -> list[KubeObject]:
+    def _list_sidecars(self) -> list[KubeObject]:
         return [one for one in self._spec.get("initContainers", ()) if one.get("restartPolicy") == "Always"]
 
-    def _until(self, is_done: Callable[[], bool]) -> None:
+    def _report_status_until(self, is_done: Callable[[], bool]) -> None:
         while not self.is_deleted.is_set() and not is_done():
             main = self.containers.get(self._spec["containers"][0]["name"])
             self._report("Running" if main and main.thread.ident else "Pending")
@@ -170,7 +170,7 @@ class Pod:
     def _stop(self) -> None:
         """Stop all containers at once, and after them the sidecars."""
         deadline = time.monotonic() + self._spec["terminationGracePeriodSeconds"]
-        first = [one for one in self.containers.values() if one.spec not in self._sidecars()]
+        first = [one for one in self.containers.values() if one.spec not in self._list_sidecars()]
         with ThreadPoolExecutor() as threads:
             list(threads.map(lambda one: one.stop(deadline), first))
         for one in reversed(self.containers.values()):
@@ -184,14 +184,16 @@ class Pod:
                 for one in self._spec.get("volumes", ())
             }
             specs = (*self._spec.get("initContainers", ()), *self._spec["containers"])
-            self.containers = {one["name"]: self._container(one, images[one["image"]], folders, hosts) for one in specs}
+            self.containers = {
+                one["name"]: self._make_container(one, images[one["image"]], folders, hosts) for one in specs
+            }
         except volumes.MissingError as error:
             (self.folder / "kubelet.log").write_text(str(error))
             return False
         return True
 
-    def _container(self, spec: KubeObject, image: Image, folders: Mapping[str, Path], hosts: Path) -> Container:
-        environment = self._environment(spec)
+    def _make_container(self, spec: KubeObject, image: Image, folders: Mapping[str, Path], hosts: Path) -> Container:
+        environment = self._make_environment(spec)
         written = {
             one["name"] for one in self._spec.get("volumes", ()) if {"emptyDir", "persistentVolumeClaim"} & {*one}
         }
@@ -213,7 +215,7 @@ class Pod:
         container.sub_paths = [folders[each["name"]] / each["subPath"] for each in volume_mounts if "subPath" in each]
         return container
 
-    def _environment(self, spec: KubeObject) -> dict[str, str]:
+    def _make_environment(self, spec: KubeObject) -> dict[str, str]:
         found = {}
         for source in spec.get("envFrom", ()):
             content = volumes.read_data(self._api, self.found, source.get("secretRef"), source.get("configMapRef"))
@@ -234,5 +236,5 @@ class Pod:
                 "podIP": self.address,
                 "podIPs": [{"ip": self.address}],
             }
-            self._api.ask("PATCH", f"{self._path}/status", {"status": pod_status})
+            self._api.send_request("PATCH", f"{self._path}/status", {"status": pod_status})
             self._reported = status

@@ -20,7 +20,7 @@ from tests.cluster.control_plane import find_program
 pytestmark = pytest.mark.slow
 CHART = Path(__file__).parents[2] / "deploy" / "helm" / "keystead"
 SERVICES = ("archiver", "events", "fetcher", "identity", "kmip")
-FURTHER = (
+OPTIONAL_FEATURE_VALUES = (
     "backup.enabled=true",
     "backup.upload.image=copier",
     "coordinator.env[0].name=TZ",
@@ -32,7 +32,7 @@ FURTHER = (
 MODULES = dict.fromkeys(("module-1", "module-2"), False)
 
 
-def rendered(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
+def render_chart(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
     """Return the objects that the chart makes with these values, by kind and name; raises ValueError."""
     chosen = chain.from_iterable(("--set", value) for value in ("image=keystead", *values))
     command = (find_program("helm"), "template", "keystead", CHART, "--kube-version", "1.29", *chosen)
@@ -42,7 +42,7 @@ def rendered(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
     return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(ended.stdout) if one}
 
 
-def pods(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, Any], set[str]]]:
+def collect_pod_specs(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, Any], set[str]]]:
     """Return the specifications of all pods, with the names of their lasting volumes."""
     made = []
     for (kind, _), one in found.items():
@@ -55,8 +55,10 @@ def pods(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, A
     return made
 
 
-@pytest.mark.parametrize("values", [(), (*(f"{one}.enabled=true" for one in SERVICES), *FURTHER)], ids=["few", "all"])
-def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "values", [(), (*(f"{one}.enabled=true" for one in SERVICES), *OPTIONAL_FEATURE_VALUES)], ids=["few", "all"]
+)
+def test_pods_mount_only_volumes_and_files_that_exist(values: tuple[str, ...], tmp_path: Path) -> None:
     """Every volume that a container mounts, and every secret and configuration map that ``keystead init`` makes."""
     choices = ProductionSettings(
         domain="ab" * 32,
@@ -84,9 +86,9 @@ def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> No
         ("keystead-tls", "keystead-identity-tls", "keystead-kmip-tls"), (b"certificate", b"key")
     )
     made = {one["metadata"]["name"]: one for one in build_objects(tmp_path, choices, decided, certificates)["items"]}
-    found = rendered(*values)
+    found = render_chart(*values)
     made |= {name: one for (kind, name), one in found.items() if kind == "ConfigMap"}
-    for pod, claims in pods(found):
+    for pod, claims in collect_pod_specs(found):
         volumes = {volume["name"]: volume for volume in pod["volumes"]}
         containers = pod["containers"] + pod.get("initContainers", [])
         assert {mount["name"] for one in containers for mount in one["volumeMounts"]} <= volumes.keys() | claims
@@ -102,7 +104,7 @@ def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> No
 
 
 def test_the_kmip_pods_are_probed_without_http_and_backed_up() -> None:
-    found = rendered("kmip.enabled=true", "backup.enabled=true", "database.authority=PEM")
+    found = render_chart("kmip.enabled=true", "backup.enabled=true", "database.authority=PEM")
     (container,) = found["Deployment", "keystead-kmip"]["spec"]["template"]["spec"]["containers"]
     assert container["readinessProbe"]["exec"]["command"][:2] == ["keystead", "health"]
     assert "httpGet" not in container["livenessProbe"]
@@ -111,12 +113,12 @@ def test_the_kmip_pods_are_probed_without_http_and_backed_up() -> None:
     assert [rule["ports"][0]["port"] for rule in (*policy["ingress"], *policy["egress"])] == [5696, 5432]
     assert {"/data/kmip", "/data/hosts/keystead-kmip"} <= set(yaml.dump(found["CronJob", "keystead-backup"]).split())
     with pytest.raises(ValueError, match="replicas"):
-        rendered("kmip.replicas=0")
+        render_chart("kmip.replicas=0")
 
 
 def test_modules_are_updated_one_after_another() -> None:
     """From the last one to the partition, each once the one before it is ready."""
-    found = rendered("modules.count=3", "modules.partition=2")
+    found = render_chart("modules.count=3", "modules.partition=2")
     spec = found["StatefulSet", "keystead-module"]["spec"]
     assert spec["replicas"] == 3
     assert spec["updateStrategy"]["rollingUpdate"] == {"partition": 1}, "it counts from the first pod"
@@ -127,7 +129,7 @@ def test_modules_are_updated_one_after_another() -> None:
 
 
 def test_every_pod_mounts_the_chosen_number_of_domain_config_maps() -> None:
-    found = pods(rendered("domainConfigMaps=12", "backup.enabled=true", "backup.claim=own"))
+    found = collect_pod_specs(render_chart("domainConfigMaps=12", "backup.enabled=true", "backup.claim=own"))
     for pod, _ in found:
         (volume,) = [volume for volume in pod["volumes"] if volume["name"] == "seed-domain"]
         names = [source["configMap"]["name"] for source in volume["projected"]["sources"]]
@@ -135,7 +137,7 @@ def test_every_pod_mounts_the_chosen_number_of_domain_config_maps() -> None:
 
 
 def read_last_egress_rule(policy: str, *values: str) -> dict[str, Any]:
-    return rendered(*values)["NetworkPolicy", f"keystead-{policy}"]["spec"]["egress"][-1]
+    return render_chart(*values)["NetworkPolicy", f"keystead-{policy}"]["spec"]["egress"][-1]
 
 
 def test_a_destination_is_any_address_unless_it_is_narrowed() -> None:
@@ -158,13 +160,16 @@ def test_name_servers_can_have_other_ports(value: str, ports: list[int]) -> None
 def test_a_destination_without_a_port_is_rejected() -> None:
     """Its rule would allow every port."""
     with pytest.raises(ValueError, match="port"):
-        rendered("networkPolicy.database.port=null")
+        render_chart("networkPolicy.database.port=null")
 
 
 def test_containers_keep_separate_users_within_an_assigned_range() -> None:
     first = 1_000_650_000
-    values = (*(f"{service}.enabled=true" for service in SERVICES), *FURTHER)
-    moved, default = pods(rendered(*values, f"firstUserId={first}")), pods(rendered(*values))
+    values = (*(f"{service}.enabled=true" for service in SERVICES), *OPTIONAL_FEATURE_VALUES)
+    moved, default = (
+        collect_pod_specs(render_chart(*values, f"firstUserId={first}")),
+        collect_pod_specs(render_chart(*values)),
+    )
     for (pod, _), (default_pod, _) in zip(moved, default, strict=True):
         contexts, default_contexts = list_security_contexts(pod), list_security_contexts(default_pod)
         users = {context["runAsUser"] for context in contexts}
@@ -185,7 +190,7 @@ def test_only_the_fetcher_gets_its_tokens_and_its_proxy() -> None:
         "fetcher.env[0].name=HTTPS_PROXY,fetcher.env[0].value=http://proxy.example:3128",
         "fetcher.authority=-----BEGIN CERTIFICATE-----",
     )
-    pod = rendered(*values)["StatefulSet", "keystead-authentication"]["spec"]["template"]["spec"]
+    pod = render_chart(*values)["StatefulSet", "keystead-authentication"]["spec"]["template"]["spec"]
     containers = {container["name"]: container for container in pod["initContainers"] + pod["containers"]}
     for secret in ("fetcher-tokens", "HTTPS_PROXY"):
         assert [name for name, container in containers.items() if secret in json.dumps(container)] == ["fetcher"]
@@ -213,4 +218,4 @@ def test_only_the_fetcher_gets_its_tokens_and_its_proxy() -> None:
 )
 def test_unusable_settings_of_the_fetcher_are_rejected(values: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        rendered("fetcher.enabled=true", values)
+        render_chart("fetcher.enabled=true", values)

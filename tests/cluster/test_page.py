@@ -14,9 +14,9 @@ import yaml
 from tests.acceptance.service import running_keystead
 from tests.acceptance.test_documents import BLOCK, PROMPT
 from tests.cluster import operating, volumes
-from tests.cluster.cluster import DATABASE_SERVICE, Cluster, new_cluster
+from tests.cluster.cluster import DATABASE_SERVICE, Cluster, run_cluster
 from tests.cluster.containers import LAST_RELEASE, PROGRAM_0_2
-from tests.cluster.control_plane import API_PORT, ISSUER_HOST, eventually
+from tests.cluster.control_plane import API_PORT, ISSUER_HOST, poll_until
 from tests.cluster.operating import (
     BUCKET_ENVIRONMENT,
     BUCKET_PORT,
@@ -34,18 +34,18 @@ from tests.simulators.https_proxy import run_https_proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
 MODULES = ("keystead-module-1", "keystead-module-2")
-AUTHENTICATION = ("keystead-authentication-0", "keystead-authentication-1")
-MONITORING = ("ServiceMonitor", "PrometheusRule")
-UPGRADE = "helm upgrade keystead deploy/helm/keystead --namespace kms --reset-then-reuse-values"
-PRINCIPAL = (
+AUTHENTICATION_PODS = ("keystead-authentication-0", "keystead-authentication-1")
+MONITORING_KINDS = ("ServiceMonitor", "PrometheusRule")
+UPGRADE_COMMAND = "helm upgrade keystead deploy/helm/keystead --namespace kms --reset-then-reuse-values"
+PRINCIPAL_COMMAND = (
     f"{NAMESPACED_KUBECTL} exec --stdin keystead-authentication-0 --container authentication -- keystead principal"
 )
 PROXY_PORT = 3128
 FETCHER_SECTION = "Fetch the keys of identity providers"
-BUCKET_SECRET = f"{NAMESPACED_KUBECTL} create secret generic bucket --from-env-file bucket.env"
+CREATE_BUCKET_SECRET_COMMAND = f"{NAMESPACED_KUBECTL} create secret generic bucket --from-env-file bucket.env"
 
 
-def refusal(cluster: Cluster, command: str) -> str:
+def expect_failure(cluster: Cluster, command: str) -> str:
     """Return why a command fails; it must have left every pod with its controller."""
     workloads = (
         f"{NAMESPACED_KUBECTL} get statefulsets,deployments --output 'jsonpath={{.items[*].metadata.uid}} "
@@ -76,9 +76,9 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     install(cluster)
     encrypt(cluster)
     assert "version 2 is installed" in cluster.type(*read_section_commands("Run commands"))
-    eventually(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
-    assert "--set modules.count=2" in refusal(cluster, f"{UPGRADE} --set modules.count=3")
-    assert "founded without --identity" in refusal(cluster, f"{UPGRADE} --set identity.enabled=true")
+    poll_until(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
+    assert "--set modules.count=2" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set modules.count=3")
+    assert "founded without --identity" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set identity.enabled=true")
 
     begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
     with operating.record_failures(cluster) as failed:
@@ -87,20 +87,20 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
         cluster.type(go_on, wait_again, finish)
     assert set(list_image_tags(cluster).values()) == {"NEW"}
     assert failed == []
-    for pair in (MODULES, AUTHENTICATION):
+    for pair in (MODULES, AUTHENTICATION_PODS):
         stopped = [(name, ready & {*pair}) for name, ready in cluster.kubelet.stopped if name in pair]
         assert stopped == [(pair[1], {pair[0]}), (pair[0], {pair[1]})]
 
     note, uninstall, install_again, destroy = read_section_commands("Remove")
     cluster.type(note, uninstall)
-    assert not cluster.kubelet.running()
+    assert not cluster.kubelet.get_running_pods()
     cluster.type(install_again)
     assert decrypt(cluster) == PLAINTEXT
     cluster.type(destroy)
-    eventually(lambda: not any(cluster.kubelet.disks.iterdir()), "the end of the volumes")
+    poll_until(lambda: not any(cluster.kubelet.disks.iterdir()), "the end of the volumes")
 
 
-def test_an_upgrade_is_taken_back_and_nodes_are_drained_while_it_serves(cluster: Cluster) -> None:
+def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster: Cluster) -> None:
     install(cluster, values="--set 'modules.annotations.team=keys,modules.env[0].name=TZ,modules.env[0].value=UTC'")
     encrypt(cluster)
     of_module = f"{NAMESPACED_KUBECTL} get pod {MODULES[0]} --output"
@@ -113,12 +113,12 @@ def test_an_upgrade_is_taken_back_and_nodes_are_drained_while_it_serves(cluster:
             f"{pages.find_inline_code('kubernetes.md', 'Upgrade', 'helm rollback')} keystead --namespace kms", wait
         )
         assert set(list_image_tags(cluster).values()) == {"TAG"}
-        cluster.type(eviction(MODULES[1]))
-        assert "disruption budget" in cluster.attempt(eviction(MODULES[0])).stderr
+        cluster.type(make_eviction_command(MODULES[1]))
+        assert "disruption budget" in cluster.attempt(make_eviction_command(MODULES[0])).stderr
     assert failed == []
 
 
-def eviction(pod: str) -> str:
+def make_eviction_command(pod: str) -> str:
     """Return a command that asks for what ``kubectl drain`` does."""
     asked = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
     return f"echo '{asked}' | kubectl create --raw /api/v1/namespaces/kms/pods/{pod}/eviction --filename -"
@@ -126,13 +126,13 @@ def eviction(pod: str) -> str:
 
 def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_path: Path, images) -> None:
     """With a user, a key and a domain key that the secrets of the first cluster never had."""
-    with new_cluster(tmp_path / "lost", images) as lost, operating.running_bucket(lost):
+    with run_cluster(tmp_path / "lost", images) as lost, operating.running_bucket(lost):
         install(lost)
         lost.type(*read_section_commands("Run commands"))
         encrypt(lost)
         policy = json.dumps({"Statement": {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"}})
-        lost.type(f"echo '{policy}' | {PRINCIPAL} put user/ada --policy /dev/stdin")
-        as_ada = lost.type(f"{PRINCIPAL} key user/ada")
+        lost.type(f"echo '{policy}' | {PRINCIPAL_COMMAND} put user/ada --policy /dev/stdin")
+        as_ada = lost.type(f"{PRINCIPAL_COMMAND} key user/ada")
         operating.make_recovery_member(lost)
 
         (values,) = pages.read_listings("kubernetes.md", "Copy backups to a bucket", "yaml")
@@ -143,15 +143,15 @@ def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_
         }
         (lost.desk / "bucket.yaml").write_text(pages.substitute(values, mine))
         (upgrade,) = read_section_commands("Copy backups to a bucket")
-        lost.type(BUCKET_SECRET, f"{upgrade} --set backup.schedule='* * * * *' --set backup.keep=1")
-        listed = eventually(
+        lost.type(CREATE_BUCKET_SECRET_COMMAND, f"{upgrade} --set backup.schedule='* * * * *' --set backup.keep=1")
+        listed = poll_until(
             lambda: lost.attempt(f"{S3_COMMAND} ls s3://kept/keystead/").stdout, "a backup in the bucket"
         )
         newest = listed.split()[-1]
         lost.type(f"{S3_COMMAND} cp s3://kept/keystead/{newest} FILE.backup")
         operating.copy_recovery_files(lost, tmp_path / "safe")
 
-    with new_cluster(tmp_path / "empty", images) as empty:
+    with run_cluster(tmp_path / "empty", images) as empty:
         operating.recover_data(empty, tmp_path / "safe")
         install_long_lived_domain(empty)
         operating.finish_restore(empty)
@@ -165,7 +165,7 @@ def install_long_lived_domain(cluster: Cluster) -> None:
         (cluster.desk / f"keystead-objects/var/lib/keystead/incoming/domain/a-{number}").write_bytes(bytes(20_000))
     *preparing, helm, delete = read_section_commands("Run Keystead on Kubernetes")
     cluster.type(*preparing)
-    (advice,) = re.findall(r"--set domainConfigMaps=\d+", refusal(cluster, helm))
+    (advice,) = re.findall(r"--set domainConfigMaps=\d+", expect_failure(cluster, helm))
     cluster.type(f"{helm} {advice}", delete)
 
 
@@ -192,7 +192,10 @@ def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_thro
     assert operating.list_volumes(cluster) == before
     check_readiness_metrics(cluster, MODULES[0])
     cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
-    with run_https_proxy(API_PORT) as (url, tunnels), operating.forwarding(cluster, PROXY_PORT, urlsplit(url).port):
+    with (
+        run_https_proxy(API_PORT) as (url, tunnels),
+        operating.run_port_forwarder(cluster, PROXY_PORT, urlsplit(url).port),
+    ):
         check_fetched_keys(cluster)
     assert set(tunnels) == {f"{ISSUER_HOST}:443", f"{cluster.address}:{API_PORT}"}
 
@@ -216,13 +219,15 @@ def prepare_fetcher_options(cluster: Cluster) -> str:
 
 def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -> None:
     """And such an installation, which has one authentication service, can be restored too."""
-    with new_cluster(tmp_path / "old", images) as cluster:
+    with run_cluster(tmp_path / "old", images) as cluster:
         install_version_0_2(cluster)
         encrypt(cluster)
         before = operating.list_volumes(cluster)
         (script,) = read_section_commands("Upgrade from version 0.2")
-        assert "need their volumes" in refusal(cluster, script[script.index("helm upgrade") :])
-        assert "replicas=1" in refusal(cluster, pages.substitute(script, {"--set authentication.replicas=1": ""}))
+        assert "need their volumes" in expect_failure(cluster, script[script.index("helm upgrade") :])
+        assert "replicas=1" in expect_failure(
+            cluster, pages.substitute(script, {"--set authentication.replicas=1": ""})
+        )
         assert not cluster.kubelet.stopped
 
         with operating.record_failures(cluster) as failed:
@@ -247,7 +252,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         cluster.type(*read_section_commands("Back up"))
         operating.copy_recovery_files(cluster, tmp_path / "safe")
 
-    with new_cluster(tmp_path / "empty", images) as empty:
+    with run_cluster(tmp_path / "empty", images) as empty:
         operating.restore(empty, tmp_path / "safe", "--set authentication.replicas=1")
         assert decrypt(empty) == PLAINTEXT
 
@@ -266,12 +271,15 @@ def install_version_0_2(cluster: Cluster) -> None:
     )
 
 
-def test_a_pod_takes_a_role_and_all_services_do_their_jobs(cluster: Cluster) -> None:
+def test_a_pod_assumes_a_role_and_all_services_work(cluster: Cluster) -> None:
     """With the tokens and keys of the API server."""
     cluster.type(
         "kubectl create namespace shop",
         "kubectl --namespace shop create serviceaccount payments",
-        *(f"echo '{json.dumps(definition(kind))}' | kubectl create --filename -" for kind in MONITORING),
+        *(
+            f"echo '{json.dumps(make_resource_definition(kind))}' | kubectl create --filename -"
+            for kind in MONITORING_KINDS
+        ),
     )
     section_of_tokens = pages.read_section("web-identity.md", "Kubernetes service accounts")
     transcript = "".join(BLOCK.findall(section_of_tokens)).splitlines()
@@ -289,25 +297,25 @@ def test_a_pod_takes_a_role_and_all_services_do_their_jobs(cluster: Cluster) -> 
         "metrics.serviceMonitor=true,modules.antiAffinity=required",
     )
     with operating.running_bucket(cluster):
-        install(cluster, " ".join(founding), f"--set {','.join(values)}", prepared=[BUCKET_SECRET])
+        install(cluster, " ".join(founding), f"--set {','.join(values)}", prepared=[CREATE_BUCKET_SECRET_COMMAND])
         encrypt(cluster)
         (issuer,) = [line for line in typed if line.startswith("ISSUER=")]
         operating.run_as_client(cluster, issuer, *read_section_commands("Let pods assume roles"))
-        (cluster.desk / "pod.json").write_text(json.dumps(pod_that_decrypts(section_of_tokens)))
+        (cluster.desk / "pod.json").write_text(json.dumps(make_decrypting_pod(section_of_tokens)))
         cluster.type(
             "cat keystead.crt identity.crt > bundle",
             "kubectl --namespace shop create configmap files --from-file bundle --from-file sealed",
             "kubectl --namespace shop create --filename pod.json",
             "kubectl --namespace shop wait pod/app --for='jsonpath={.status.phase}=Succeeded' --timeout=5m",
         )
-        assert (cluster.kubelet.running()["app"].folder / "app.log").read_text().strip() == PLAINTEXT
-        eventually(
+        assert (cluster.kubelet.get_running_pods()["app"].folder / "app.log").read_text().strip() == PLAINTEXT
+        poll_until(
             lambda: cluster.attempt(f"{S3_COMMAND} ls --recursive s3://kept/trails/").stdout, "an archived trail"
         )
 
     found = f"{NAMESPACED_KUBECTL} get endpointslices --selector kubernetes.io/service-name=keystead-metrics"
     addresses = cluster.type(f"{found} --output 'jsonpath={{..addresses[0]}}'").split()
-    assert len(addresses) == len(cluster.kubelet.running()) - 1
+    assert len(addresses) == len(cluster.kubelet.get_running_pods()) - 1
     for address in addresses:
         check_readiness_metrics(cluster, address)
     check_restarts(cluster)
@@ -319,14 +327,14 @@ def check_readiness_metrics(cluster: Cluster, host: str) -> None:
 
 
 def check_restarts(cluster: Cluster) -> None:
-    containers = [one for pod in cluster.kubelet.running().values() for one in pod.containers.values()]
+    containers = [one for pod in cluster.kubelet.get_running_pods().values() for one in pod.containers.values()]
     # Who needs the database ends until the coordinator has made its tables.
     assert {one.spec["name"] for one in containers if one.restarts} <= {"authentication", "cryptography"}
 
 
 def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(tmp_path: Path, images) -> None:
     first_user = 1_000_650_000
-    with new_cluster(tmp_path / "cluster", images, is_ipv6=True) as cluster:
+    with run_cluster(tmp_path / "cluster", images, is_ipv6=True) as cluster:
         cluster.type(f"echo '{json.dumps(volumes.LOCAL_STORAGE_CLASS)}' | kubectl create --filename -")
         run_database_proxy(cluster)
         (policies,) = pages.read_listings("kubernetes.md", "Restrict network access", "yaml")
@@ -345,14 +353,17 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         encrypt(cluster)
         assert decrypt(cluster) == PLAINTEXT
         check_readiness_metrics(cluster, MODULES[0])
-        eventually(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
+        poll_until(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
 
         cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
         owners = {path.stat().st_uid for path in cluster.kubelet.disks.rglob("*") if path.is_file()}
         assert owners <= {*range(first_user, first_user + 100)}
         check_restarts(cluster)
-        assert f"--set firstUserId={first_user}" in refusal(cluster, f"{UPGRADE} --set firstUserId=0")
-        with operating.forwarding(cluster, 443, API_PORT), operating.forwarding(cluster, API_PORT, API_PORT):
+        assert f"--set firstUserId={first_user}" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set firstUserId=0")
+        with (
+            operating.run_port_forwarder(cluster, 443, API_PORT),
+            operating.run_port_forwarder(cluster, API_PORT, API_PORT),
+        ):
             check_fetched_keys(cluster)
 
 
@@ -360,13 +371,13 @@ def check_fetched_keys(cluster: Cluster) -> None:
     """Have the fetcher read the cluster's keys, which needs the cluster's CA and a token."""
 
     def read_result() -> list[str] | str:
-        (report,) = json.loads(cluster.type(f"{PRINCIPAL} issuer list --json"))
+        (report,) = json.loads(cluster.type(f"{PRINCIPAL_COMMAND} issuer list --json"))
         is_retried = "timed out" in report["fetch_error"]  # on a busy machine
         return report["keys"] or ("" if is_retried else report["fetch_error"])
 
     (key,) = json.loads(cluster.type("kubectl get --raw /openid/v1/jwks"))["keys"]
     cluster.type(f"ISSUER=https://{ISSUER_HOST}", *read_section_commands(FETCHER_SECTION))
-    assert eventually(read_result, "the fetcher") == [f"{key['kid']} (RS256)"]
+    assert poll_until(read_result, "the fetcher") == [f"{key['kid']} (RS256)"]
     # A command that bypassed the database would look like a rollback of the database, and raise an alert.
     metrics = cluster.type("curl --silent --fail http://keystead-authentication:9464/metrics")
     assert re.findall(r"^keystead_register_went_back_total\S* (.*)", metrics, re.MULTILINE) == ["0.0"]
@@ -392,7 +403,7 @@ def run_database_proxy(cluster: Cluster) -> None:
     )
 
 
-def definition(kind: str) -> dict[str, object]:
+def make_resource_definition(kind: str) -> dict[str, object]:
     """Return the definition of a resource of the Prometheus operator, without its schema."""
     plural, group = f"{kind.lower()}s", "monitoring.coreos.com"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -410,7 +421,7 @@ def definition(kind: str) -> dict[str, object]:
     }
 
 
-def pod_that_decrypts(page: str) -> dict[str, object]:
+def make_decrypting_pod(page: str) -> dict[str, object]:
     """Return the pod of the page, with a program that knows nothing of tokens."""
     spec = yaml.safe_load(textwrap.dedent(page[page.index("    spec:") :].partition("\n\n")[0]))["spec"]
     program = (

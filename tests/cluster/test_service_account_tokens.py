@@ -15,10 +15,10 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from cryptography import x509
 
-from tests.acceptance.service import keystead, running_keystead
+from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.acceptance.web_identity import AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, make_trust_policy
 from tests.certificates import LOCALHOST, create_localhost_certificate
-from tests.cluster.control_plane import eventually, find_program, run_background_process
+from tests.cluster.control_plane import find_program, poll_until, run_background_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 Kubectl = Callable[..., str]
@@ -59,7 +59,7 @@ def api_server(tmp_path: Path) -> Iterator[tuple[int, Path, Kubectl]]:
             *(f"--service-account-key-file={signing}", f"--service-account-signing-key-file={signing}"),
         ),
     ):
-        eventually(lambda: kubectl("get", "--raw", "/readyz") == "ok", "the API server")
+        poll_until(lambda: kubectl("get", "--raw", "/readyz") == "ok", "the API server")
         yield port, certificate, kubectl
 
 
@@ -74,7 +74,7 @@ def test_a_pod_assumes_its_role_with_keys_fetched_from_the_api_server(
     options = ("--identity", "--identity-port", "0", *[f"--issuer-host={host}" for host in hosts])
 
     def run_principal(*arguments: str) -> str:
-        ended = keystead("principal", *arguments, "--data", str(data))
+        ended = run_keystead_command("principal", *arguments, "--data", str(data))
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
@@ -84,7 +84,7 @@ def test_a_pod_assumes_its_role_with_keys_fetched_from_the_api_server(
     with running_keystead(data, *options):
         run_principal("issuer", "put", "shop", "--url", f"https://{hosts[0]}", "--audience", AUDIENCE)
         run_principal("put", "role/payments", "--trust", str(tmp_path / "trust"))
-        eventually(lambda: "set authorities" in run_principal("issuer", "list"), "the advice about the CA")
+        poll_until(lambda: "set authorities" in run_principal("issuer", "list"), "the advice about the CA")
     files = ", ".join([f'"{host}" = "{token_file}"' for host in hosts])
     configuration = data / "run" / "fetcher.toml"
     kept = [line for line in configuration.read_text().splitlines() if not line.startswith(("authorities", "bearer"))]
@@ -93,9 +93,9 @@ def test_a_pod_assumes_its_role_with_keys_fetched_from_the_api_server(
     )
     token_file.write_text("expired")
     with running_keystead(data, *options) as service:
-        eventually(lambda: "status 401" in run_principal("issuer", "list"), "the advice about the token")
+        poll_until(lambda: "status 401" in run_principal("issuer", "list"), "the advice about the token")
         token_file.write_text(kubectl("create", "token", "fetcher", "--namespace", "shop") + "\n")
-        eventually(lambda: "RS256" in run_principal("issuer", "list"), "the keys")
+        poll_until(lambda: "RS256" in run_principal("issuer", "list"), "the keys")
         endpoint = service.environment["AWS_ENDPOINT_URL_STS"]
         sts = boto3.client("sts", "us-east-1", endpoint_url=endpoint, config=Config(signature_version=UNSIGNED))
         token = kubectl("create", "token", "payments", "--namespace", "shop", "--audience", AUDIENCE)
@@ -103,4 +103,4 @@ def test_a_pod_assumes_its_role_with_keys_fetched_from_the_api_server(
             RoleArn=PAYMENTS_ROLE_ARN, RoleSessionName="pod", WebIdentityToken=token
         )
         assert session["SubjectFromWebIdentityToken"] == SUBJECT
-        assert token_file.read_text().strip() not in service.logs()
+        assert token_file.read_text().strip() not in service.read_logs()

@@ -26,13 +26,13 @@ class MissingError(Exception):
 
 def provision(api: Api, disks: Path) -> None:
     """Make a volume for each new claim, and destroy those that were released, as a storage class does."""
-    for claim in api.all("/api/v1/persistentvolumeclaims"):
+    for claim in api.list_objects("/api/v1/persistentvolumeclaims"):
         if "volumeName" not in claim["spec"]:
             _create_volume(api, claim, disks)
-    for volume in api.all(_VOLUMES):
+    for volume in api.list_objects(_VOLUMES):
         if volume["status"]["phase"] == "Released" and volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
             shutil.rmtree(disks / volume["metadata"]["name"], ignore_errors=True)
-            api.ask("DELETE", f"{_VOLUMES}/{volume['metadata']['name']}")
+            api.send_request("DELETE", f"{_VOLUMES}/{volume['metadata']['name']}")
 
 
 def _create_volume(api: Api, claim: KubeObject, disks: Path) -> None:
@@ -59,7 +59,7 @@ def _create_volume(api: Api, claim: KubeObject, disks: Path) -> None:
     else:
         spec["csi"] = {"driver": _DRIVER, "volumeHandle": name}
     metadata = {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": _DRIVER}}
-    api.ask("POST", _VOLUMES, {"metadata": metadata, "spec": spec})
+    api.send_request("POST", _VOLUMES, {"metadata": metadata, "spec": spec})
 
 
 def prepare(api: Api, pod: KubeObject, volume: KubeObject, folder: Path, disks: Path) -> Path:
@@ -90,7 +90,7 @@ def _prepare_claim(api: Api, pod: KubeObject, claim: KubeObject, disks: Path) ->
     name = read(api, pod, "persistentvolumeclaims", claim["claimName"])["spec"]["volumeName"]
     folder = disks / name
     is_done = folder.stat().st_gid == group and security.get("fsGroupChangePolicy") == "OnRootMismatch"
-    ignores_group = claim.get("readOnly") or "hostPath" in api.ask("GET", f"{_VOLUMES}/{name}")["spec"]
+    ignores_group = claim.get("readOnly") or "hostPath" in api.send_request("GET", f"{_VOLUMES}/{name}")["spec"]
     if group and not is_done and not ignores_group:
         _grant_group_access(folder, group, 0o660)
     return folder
@@ -98,7 +98,7 @@ def _prepare_claim(api: Api, pod: KubeObject, claim: KubeObject, disks: Path) ->
 
 def read(api: Api, pod: KubeObject, kind: str, name: str, *, optional: bool = False) -> KubeObject:
     """Return an object in the namespace of a pod; raises MissingError."""
-    found = api.ask("GET", f"/api/v1/namespaces/{pod['metadata']['namespace']}/{kind}/{name}")
+    found = api.send_request("GET", f"/api/v1/namespaces/{pod['metadata']['namespace']}/{kind}/{name}")
     if not found and not optional:
         raise MissingError(f"{kind}/{name} does not exist")
     return found
@@ -110,7 +110,7 @@ def _read_source_files(api: Api, pod: KubeObject, source: KubeObject) -> dict[st
         bound = {"apiVersion": "v1", "kind": "Pod", "name": metadata["name"], "uid": metadata["uid"]}
         path = f"/api/v1/namespaces/{metadata['namespace']}/serviceaccounts/{account}/token"
         audiences = [token["audience"]] if "audience" in token else []
-        made = api.ask("POST", path, {"spec": {"audiences": audiences, "boundObjectRef": bound}})
+        made = api.send_request("POST", path, {"spec": {"audiences": audiences, "boundObjectRef": bound}})
         return {token["path"]: made["status"]["token"].encode()}
     files = read_data(api, pod, source.get("secret"), source.get("configMap"))
     items = (source.get("secret") or source["configMap"]).get("items")

@@ -54,9 +54,9 @@ IMPORT_OPERATIONS = frozenset({"DeleteImportedKeyMaterial", "GetParametersForImp
 MATERIAL = b"the owner's first material......"
 NO_EXPIRATION = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
 OPERATIONS_WITHOUT_KEY_ID = frozenset({"CreateAlias", "DeleteAlias", "ReEncrypt", "UpdateAlias"})
-SIGNING = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
-MAC = {"Message": MESSAGE, "MacAlgorithm": "HMAC_SHA_256"}
-KEM = {"EncapsulationAlgorithm": "ML_KEM"}
+SIGN_MEMBERS = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
+MAC_MEMBERS = {"Message": MESSAGE, "MacAlgorithm": "HMAC_SHA_256"}
+KEM_MEMBERS = {"EncapsulationAlgorithm": "ML_KEM"}
 CONTEXT = {"department": "research"}
 
 
@@ -149,63 +149,63 @@ def generate_peer_key() -> bytes:
     return public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _decrypt(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+def _make_decrypt_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
     return {"CiphertextBlob": send(client, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]}
 
 
-def _reencrypt(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+def _make_reencrypt_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
     names = {"SourceKeyId": key["KeyId"], "DestinationKeyId": key["KeyId"]}
-    return {**_decrypt(client, key), **names}
+    return {**_make_decrypt_members(client, key), **names}
 
 
-def _verify(client: Any, key: dict[str, Any]) -> dict[str, Any]:
-    return {**SIGNING, "Signature": send(client, "Sign", KeyId=key["KeyId"], **SIGNING)["Signature"]}
+def _make_verify_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+    return {**SIGN_MEMBERS, "Signature": send(client, "Sign", KeyId=key["KeyId"], **SIGN_MEMBERS)["Signature"]}
 
 
-def _verify_mac(client: Any, key: dict[str, Any]) -> dict[str, Any]:
-    return {**MAC, "Mac": send(client, "GenerateMac", KeyId=key["KeyId"], **MAC)["Mac"]}
+def _make_verify_mac_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+    return {**MAC_MEMBERS, "Mac": send(client, "GenerateMac", KeyId=key["KeyId"], **MAC_MEMBERS)["Mac"]}
 
 
-def _decapsulate(client: Any, key: dict[str, Any]) -> dict[str, Any]:
-    made = send(client, "Encapsulate", KeyId=key["KeyId"], **KEM)
-    return {**KEM, "SharedSecretCiphertextBlob": made["SharedSecretCiphertextBlob"]}
+def _make_decapsulate_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+    made = send(client, "Encapsulate", KeyId=key["KeyId"], **KEM_MEMBERS)
+    return {**KEM_MEMBERS, "SharedSecretCiphertextBlob": made["SharedSecretCiphertextBlob"]}
 
 
-def _grant(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+def _make_grant_id_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
     return {"GrantId": create_grant(client, key)["GrantId"]}
 
 
-def _update_alias(client: Any, key: dict[str, Any]) -> dict[str, Any]:
+def _make_update_alias_members(client: Any, key: dict[str, Any]) -> dict[str, Any]:
     return {"AliasName": create_alias(client, create_key(client)), "TargetKeyId": key["KeyId"]}
 
 
 MEMBER_FACTORIES: dict[str, Callable[[Any, dict[str, Any]], dict[str, Any]]] = {
     "CreateAlias": lambda _, key: {"AliasName": f"alias/conformance/{key['KeyId']}", "TargetKeyId": key["KeyId"]},
     "CreateGrant": lambda _, key: {"GranteePrincipal": make_principal_arn(key), "Operations": ["Encrypt"]},
-    "Decapsulate": _decapsulate,
-    "Decrypt": _decrypt,
+    "Decapsulate": _make_decapsulate_members,
+    "Decrypt": _make_decrypt_members,
     "DeleteAlias": lambda client, key: {"AliasName": create_alias(client, key)},
     "DeriveSharedSecret": lambda *_: {"PublicKey": generate_peer_key(), "KeyAgreementAlgorithm": "ECDH"},
-    "Encapsulate": lambda *_: KEM,
+    "Encapsulate": lambda *_: KEM_MEMBERS,
     "Encrypt": lambda *_: {"Plaintext": MESSAGE},
     "GenerateDataKey": lambda *_: {"KeySpec": "AES_256"},
     "GenerateDataKeyPair": lambda *_: {"KeyPairSpec": "ECC_NIST_P256"},
     "GenerateDataKeyPairWithoutPlaintext": lambda *_: {"KeyPairSpec": "ECC_NIST_P384"},
     "GenerateDataKeyWithoutPlaintext": lambda *_: {"KeySpec": "AES_128"},
-    "GenerateMac": lambda *_: MAC,
+    "GenerateMac": lambda *_: MAC_MEMBERS,
     "GetParametersForImport": lambda *_: {"WrappingAlgorithm": OAEP_256, "WrappingKeySpec": "RSA_2048"},
     "ImportKeyMaterial": lambda client, key: {**make_import_members(client, key), **NO_EXPIRATION},
     "PutKeyPolicy": lambda _, key: {"Policy": make_key_policy(key["AWSAccountId"])},
-    "ReEncrypt": _reencrypt,
-    "RetireGrant": _grant,
-    "RevokeGrant": _grant,
+    "ReEncrypt": _make_reencrypt_members,
+    "RetireGrant": _make_grant_id_members,
+    "RevokeGrant": _make_grant_id_members,
     "ScheduleKeyDeletion": lambda *_: {"PendingWindowInDays": 7},
-    "Sign": lambda *_: SIGNING,
+    "Sign": lambda *_: SIGN_MEMBERS,
     "TagResource": lambda *_: {"Tags": [{"TagKey": "team", "TagValue": "red"}]},
     "UntagResource": lambda *_: {"TagKeys": ["team"]},
-    "UpdateAlias": _update_alias,
+    "UpdateAlias": _make_update_alias_members,
     "UpdateKeyDescription": lambda *_: {"Description": "for the accounts of the year"},
-    "Verify": _verify,
-    "VerifyMac": _verify_mac,
+    "Verify": _make_verify_members,
+    "VerifyMac": _make_verify_mac_members,
 }
 """For each operation, a function that returns the request's members other than the key ID."""

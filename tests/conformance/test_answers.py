@@ -10,7 +10,7 @@ from botocore.session import get_session
 from tests.conformance.requests import (
     CONTEXT,
     MESSAGE,
-    SIGNING,
+    SIGN_MEMBERS,
     create_alias,
     create_grant,
     create_key,
@@ -22,7 +22,7 @@ from tests.conformance.requests import (
 pytestmark = pytest.mark.slow
 
 MODEL = get_session().get_service_model("kms")
-MINUTES = timedelta(minutes=5)
+MAX_CLOCK_SKEW = timedelta(minutes=5)
 """How far clocks may differ."""
 RSA = [f"RSASSA_{padding}_SHA_{bits}" for padding in ("PKCS1_V1_5", "PSS") for bits in (256, 384, 512)]
 OAEP = ["RSAES_OAEP_SHA_1", "RSAES_OAEP_SHA_256"]
@@ -49,14 +49,14 @@ ALGORITHMS = {
     "KEY_AGREEMENT": {f"ECC_NIST_P{bits}": ["ECDH"] for bits in (256, 384, 521)},
     "ENCAPSULATE_DECAPSULATE": {"ML_KEM_768": ["ML_KEM"], "ML_KEM_1024": ["ML_KEM"]},
 }
-MEMBER = {
+ALGORITHMS_MEMBER_BY_USAGE = {
     "ENCRYPT_DECRYPT": "EncryptionAlgorithms",
     "SIGN_VERIFY": "SigningAlgorithms",
     "GENERATE_VERIFY_MAC": "MacAlgorithms",
     "KEY_AGREEMENT": "KeyAgreementAlgorithms",
     "ENCAPSULATE_DECAPSULATE": "EncapsulationAlgorithms",
 }
-FORMER = MODEL.shape_for("CustomerMasterKeySpec").metadata["enum"]
+CUSTOMER_MASTER_KEY_SPECS = MODEL.shape_for("CustomerMasterKeySpec").metadata["enum"]
 
 
 @pytest.mark.parametrize(("usage", "spec"), [(usage, spec) for usage, specs in ALGORITHMS.items() for spec in specs])
@@ -70,12 +70,12 @@ def test_create_and_describe_return_the_same_metadata(kms: Any, usage: str, spec
     assert name == f"key/{created['KeyId']}"
     assert account.split(":")[:3] + account.split(":")[4:] == ["arn", "aws", "kms", created["AWSAccountId"]]
     made = created.pop("CreationDate")
-    assert abs(made - datetime.now(made.tzinfo)) < MINUTES
+    assert abs(made - datetime.now(made.tzinfo)) < MAX_CLOCK_SKEW
     if spec == "SYMMETRIC_DEFAULT":
         assert len(bytes.fromhex(created.pop("CurrentKeyMaterialId"))) == 32
-    if spec in FORMER:
+    if spec in CUSTOMER_MASTER_KEY_SPECS:
         assert created.pop("CustomerMasterKeySpec") == spec
-    assert sorted(created.pop(MEMBER[usage])) == sorted(ALGORITHMS[usage][spec])
+    assert sorted(created.pop(ALGORITHMS_MEMBER_BY_USAGE[usage])) == sorted(ALGORITHMS[usage][spec])
     assert {name: value for name, value in created.items() if name not in {"KeyId", "Arn", "AWSAccountId"}} == {
         "Description": "payroll",
         "Enabled": True,
@@ -123,7 +123,7 @@ def test_a_deletion_can_be_scheduled_and_cancelled(kms: Any) -> None:
         response = send(kms, "ScheduleKeyDeletion", KeyId=key["KeyId"], **members)
         due = response.pop("DeletionDate")
         assert response == {"KeyId": key["Arn"], "KeyState": "PendingDeletion", "PendingWindowInDays": days}
-        assert abs(due - key["CreationDate"] - timedelta(days=days)) < MINUTES
+        assert abs(due - key["CreationDate"] - timedelta(days=days)) < MAX_CLOCK_SKEW
         described = send(kms, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]
         assert (described["KeyState"], described["Enabled"], described["DeletionDate"]) == (
             "PendingDeletion",
@@ -247,7 +247,7 @@ def test_rotations_are_listed_with_or_without_the_first_material(kms: Any) -> No
         "KeyMaterialState": "NON_CURRENT",
     }
     current = send(kms, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]["CurrentKeyMaterialId"]
-    assert abs(second.pop("RotationDate") - key["CreationDate"]) < MINUTES
+    assert abs(second.pop("RotationDate") - key["CreationDate"]) < MAX_CLOCK_SKEW
     state = {"KeyMaterialId": current, "KeyMaterialState": "CURRENT", "RotationType": "ON_DEMAND"}
     assert second == {"KeyId": key["KeyId"], **state}
 
@@ -311,4 +311,4 @@ def test_a_message_or_its_digest_can_be_signed(kms: Any) -> None:
     signed = send(kms, "Sign", **mu)
     assert send(kms, "Verify", Signature=signed["Signature"], **mu)["SignatureValid"] is True
     key, _ = prepare_request(kms, "Sign")
-    assert send(kms, "Sign", KeyId=key["KeyId"], **SIGNING)["SigningAlgorithm"] == "ECDSA_SHA_256"
+    assert send(kms, "Sign", KeyId=key["KeyId"], **SIGN_MEMBERS)["SigningAlgorithm"] == "ECDSA_SHA_256"

@@ -9,7 +9,7 @@ from tests.conformance.requests import create_key, expect_error
 
 pytestmark = pytest.mark.slow
 
-MINUTES = timedelta(minutes=5)
+MAX_CLOCK_SKEW = timedelta(minutes=5)
 """How far clocks may differ."""
 
 
@@ -32,7 +32,7 @@ def test_the_rotation_period_is_reported_until_rotation_is_disabled(kms: Any, ke
             True,
             days,
         )
-        assert abs(response["NextRotationDate"] - key["CreationDate"] - timedelta(days=days)) < MINUTES
+        assert abs(response["NextRotationDate"] - key["CreationDate"] - timedelta(days=days)) < MAX_CLOCK_SKEW
         assert "OnDemandRotationStartDate" not in response
     kms.disable_key_rotation(KeyId=name)
     response = kms.get_key_rotation_status(KeyId=name)

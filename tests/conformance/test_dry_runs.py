@@ -10,31 +10,31 @@ from tests.conformance.requests import create_key, expect_error, prepare_request
 pytestmark = pytest.mark.slow
 
 MODEL = get_session().get_service_model("kms")
-DRY = [
+DRY_RUN_OPERATIONS = [
     name
     for name in MODEL.operation_names
     if "DryRun" in getattr(MODEL.operation_model(name).input_shape, "members", ())
 ]
-WOULD = ("DryRunOperationException", "The request would have succeeded, but the DryRun option is set.")
-READINGS = ("DescribeKey", "GetKeyPolicy", "ListAliases", "ListGrants", "ListKeyPolicies", "ListResourceTags")
+DRY_RUN_SUCCESS_ERROR = ("DryRunOperationException", "The request would have succeeded, but the DryRun option is set.")
+READ_OPERATIONS = ("DescribeKey", "GetKeyPolicy", "ListAliases", "ListGrants", "ListKeyPolicies", "ListResourceTags")
 
 
-def everything(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
+def read_key_snapshot(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
     """Return everything that the service reports about a key."""
-    return [send(kms, operation, KeyId=key["KeyId"]) for operation in READINGS]
+    return [send(kms, operation, KeyId=key["KeyId"]) for operation in READ_OPERATIONS]
 
 
-@pytest.mark.parametrize("operation", DRY)
+@pytest.mark.parametrize("operation", DRY_RUN_OPERATIONS)
 def test_a_dry_run_changes_nothing(kms: Any, operation: str) -> None:
     """The error says that the request would succeed, which it then does without DryRun."""
     key, members = prepare_request(kms, operation)
-    before = everything(kms, key)
-    assert expect_error(kms, operation, DryRun=True, **members) == WOULD
-    assert everything(kms, key) == before
+    before = read_key_snapshot(kms, key)
+    assert expect_error(kms, operation, DryRun=True, **members) == DRY_RUN_SUCCESS_ERROR
+    assert read_key_snapshot(kms, key) == before
     send(kms, operation, DryRun=False, **members)
 
 
-@pytest.mark.parametrize("operation", DRY)
+@pytest.mark.parametrize("operation", DRY_RUN_OPERATIONS)
 def test_a_dry_run_fails_like_the_real_request(kms: Any, operation: str) -> None:
     key, members = prepare_request(kms, operation)
     wrong = {**members, "GrantId": "0" * 64} if "GrantId" in members else members
@@ -50,8 +50,11 @@ def test_a_dry_run_can_ignore_the_ciphertext(kms: Any) -> None:
     key, _ = prepare_request(kms, "Decrypt")
     name, ignore = key["KeyId"], {"DryRun": True, "DryRunModifiers": ["IGNORE_CIPHERTEXT"]}
     for more in ({}, {"CiphertextBlob": b"none"}):
-        assert expect_error(kms, "Decrypt", KeyId=name, **more, **ignore) == WOULD
-        assert expect_error(kms, "ReEncrypt", SourceKeyId=name, DestinationKeyId=name, **more, **ignore) == WOULD
+        assert expect_error(kms, "Decrypt", KeyId=name, **more, **ignore) == DRY_RUN_SUCCESS_ERROR
+        assert (
+            expect_error(kms, "ReEncrypt", SourceKeyId=name, DestinationKeyId=name, **more, **ignore)
+            == DRY_RUN_SUCCESS_ERROR
+        )
     assert (
         expect_error(kms, "Decrypt", KeyId=name, CiphertextBlob=b"none", DryRun=True)[0] == "InvalidCiphertextException"
     )

@@ -10,14 +10,14 @@ from tests.conformance.requests import create_grant, create_key, expect_error, p
 pytestmark = pytest.mark.slow
 
 MODEL = get_session().get_service_model("kms")
-TAKING = [
+GRANT_TOKEN_OPERATIONS = [
     name
     for name in MODEL.operation_names
     if "GrantTokens" in getattr(MODEL.operation_model(name).input_shape, "members", ())
 ]
 
 
-@pytest.mark.parametrize("operation", TAKING)
+@pytest.mark.parametrize("operation", GRANT_TOKEN_OPERATIONS)
 def test_grant_tokens_are_accepted_and_invalid_ones_refused(kms_without_retries: Any, operation: str) -> None:
     """Up to ten. Tokens of other keys or of ended grants are valid, but have no effect."""
     key, members = prepare_request(kms_without_retries, operation)

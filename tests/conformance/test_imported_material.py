@@ -22,19 +22,19 @@ from tests.simulators.key_import import HYBRID_256, OAEP_256, encode_pkcs8
 
 pytestmark = pytest.mark.slow
 
-SECOND = b"the owner's second material....."
+SECOND_MATERIAL = b"the owner's second material....."
 GRANT = {"GranteePrincipal": "arn:aws:iam::111122223333:user/alice", "Operations": ["Decrypt"]}
-NEW = {"ImportType": "NEW_KEY_MATERIAL", **NO_EXPIRATION}
-TELLING = ("CurrentKeyMaterialId", "Enabled", "ExpirationModel", "KeyState", "ValidTo")
+NEW_MATERIAL_MEMBERS = {"ImportType": "NEW_KEY_MATERIAL", **NO_EXPIRATION}
+MEMBERS_CHANGED_BY_IMPORT = ("CurrentKeyMaterialId", "Enabled", "ExpirationModel", "KeyState", "ValidTo")
 
 
-def description(kms: Any, key: dict[str, Any]) -> dict[str, Any]:
+def describe_import_state(kms: Any, key: dict[str, Any]) -> dict[str, Any]:
     """Return the members of a key's description that an import changes."""
     described = send(kms, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]
-    return {name: described[name] for name in TELLING if name in described}
+    return {name: described[name] for name in MEMBERS_CHANGED_BY_IMPORT if name in described}
 
 
-def materials(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
+def list_key_materials(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the description of each key material, without the members that are the same for all."""
     listed = send(kms, "ListKeyRotations", KeyId=key["KeyId"], IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
     return [{name: value for name, value in each.items() if name not in {"KeyId", "RotationDate"}} for each in listed]
@@ -51,7 +51,7 @@ def materials(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
 )
 def test_a_key_is_usable_once_its_material_is_imported(kms: Any, algorithm: str, spec: str) -> None:
     key = create_key(kms, Origin="EXTERNAL")
-    assert description(kms, key) == {"Enabled": False, "KeyState": "PendingImport"}
+    assert describe_import_state(kms, key) == {"Enabled": False, "KeyState": "PendingImport"}
     pending = ("KMSInvalidStateException", f"{key['Arn']} is pending import.")
     for operation, members in (("Encrypt", {"Plaintext": MESSAGE}), ("EnableKey", {}), ("CreateGrant", GRANT)):
         assert expect_error(kms, operation, KeyId=key["KeyId"], **members) == pending
@@ -63,7 +63,7 @@ def test_a_key_is_usable_once_its_material_is_imported(kms: Any, algorithm: str,
         **NO_EXPIRATION,
     )
     assert answer["KeyId"] == key["Arn"]
-    assert description(kms, key) == {
+    assert describe_import_state(kms, key) == {
         "CurrentKeyMaterialId": answer["KeyMaterialId"],
         "Enabled": True,
         "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE",
@@ -87,18 +87,18 @@ def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
     sealed = send(kms, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     material = {"KeyMaterialId": key["CurrentKeyMaterialId"]}
     assert send(kms, "DeleteImportedKeyMaterial", KeyId=key["KeyId"], **material) == {"KeyId": key["Arn"], **material}
-    assert description(kms, key) == {
+    assert describe_import_state(kms, key) == {
         "CurrentKeyMaterialId": key["CurrentKeyMaterialId"],
         "Enabled": False,
         "KeyState": "PendingImport",
     }
-    (removed,) = materials(kms, key)
+    (removed,) = list_key_materials(kms, key)
     assert removed == {**material, "KeyMaterialState": "CURRENT", "ImportState": "PENDING_IMPORT"}
     status = expect_error(kms, "GetKeyRotationStatus", KeyId=key["KeyId"])
     words = f"{key['Arn']} origin is EXTERNAL which is not valid for this operation."
     assert status == ("UnsupportedOperationException", words)
     other = expect_error(
-        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, SECOND), **NO_EXPIRATION
+        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, SECOND_MATERIAL), **NO_EXPIRATION
     )
     assert other[0] == "IncorrectKeyMaterialException"
     expires = datetime.now(key["CreationDate"].tzinfo).replace(microsecond=0) + timedelta(days=30)
@@ -111,14 +111,14 @@ def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
     }
     answer = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key), **again)
     assert answer == {"KeyId": key["Arn"], **material}
-    assert description(kms, key) == {
+    assert describe_import_state(kms, key) == {
         "CurrentKeyMaterialId": key["CurrentKeyMaterialId"],
         "Enabled": True,
         "ExpirationModel": "KEY_MATERIAL_EXPIRES",
         "KeyState": "Enabled",
         "ValidTo": expires,
     }
-    (back,) = materials(kms, key)
+    (back,) = list_key_materials(kms, key)
     assert back == {
         **material,
         "ExpirationModel": "KEY_MATERIAL_EXPIRES",
@@ -136,15 +136,19 @@ def test_new_material_waits_for_a_rotation(kms: Any) -> None:
     sealed = send(kms, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     nothing = ("KMSInvalidStateException", f"No available key material pending rotation for the key: {key['Arn']}.")
     assert expect_error(kms, "RotateKeyOnDemand", KeyId=key["KeyId"]) == nothing
-    second = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, SECOND), **NEW)[
-        "KeyMaterialId"
-    ]
-    assert [(each["KeyMaterialId"], each["KeyMaterialState"]) for each in materials(kms, key)] == [
+    second = send(
+        kms,
+        "ImportKeyMaterial",
+        KeyId=key["KeyId"],
+        **make_import_members(kms, key, SECOND_MATERIAL),
+        **NEW_MATERIAL_MEMBERS,
+    )["KeyMaterialId"]
+    assert [(each["KeyMaterialId"], each["KeyMaterialState"]) for each in list_key_materials(kms, key)] == [
         (key["CurrentKeyMaterialId"], "CURRENT"),
         (second, "PENDING_ROTATION"),
     ]
     third = expect_error(
-        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, bytes(32)), **NEW
+        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, bytes(32)), **NEW_MATERIAL_MEMBERS
     )
     assert third[0] == "KMSInvalidStateException"
     assert third[1].startswith("New key material (id: ")
@@ -153,7 +157,7 @@ def test_new_material_waits_for_a_rotation(kms: Any) -> None:
         f"because another key material (id: {second}) is pending rotation."
     )
     send(kms, "RotateKeyOnDemand", KeyId=key["KeyId"])
-    assert description(kms, key)["CurrentKeyMaterialId"] == second
+    assert describe_import_state(kms, key)["CurrentKeyMaterialId"] == second
     assert send(kms, "Decrypt", CiphertextBlob=sealed)["KeyMaterialId"] == key["CurrentKeyMaterialId"]
 
 

@@ -8,8 +8,14 @@ from tests.conformance.requests import CRYPTOGRAPHIC_OPERATIONS, expect_error, p
 
 pytestmark = pytest.mark.slow
 
-USES = (*CRYPTOGRAPHIC_OPERATIONS, "CreateGrant", "DisableKeyRotation", "EnableKeyRotation", "RotateKeyOnDemand")
-CHANGES = (
+OPERATIONS_NEEDING_ENABLED_KEY = (
+    *CRYPTOGRAPHIC_OPERATIONS,
+    "CreateGrant",
+    "DisableKeyRotation",
+    "EnableKeyRotation",
+    "RotateKeyOnDemand",
+)
+OPERATIONS_BLOCKED_BY_PENDING_DELETION = (
     "CreateAlias",
     "DisableKey",
     "EnableKey",
@@ -22,7 +28,7 @@ CHANGES = (
     "UpdateAlias",
     "UpdateKeyDescription",
 )
-ALWAYS = (
+ALWAYS_ALLOWED_OPERATIONS = (
     "DeleteImportedKeyMaterial",
     "DeleteAlias",
     "DescribeKey",
@@ -38,30 +44,44 @@ ALWAYS = (
     "RetireGrant",
     "RevokeGrant",
 )
-STATES: dict[str, dict[str, dict[str, Any]]] = {
+SETUP_REQUESTS_BY_STATE: dict[str, dict[str, dict[str, Any]]] = {
     "Enabled": {},
     "Disabled": {"DisableKey": {}},
     "PendingDeletion": {"ScheduleKeyDeletion": {"PendingWindowInDays": 7}},
 }
 """What brings a new key to a state."""
-PENDING = ("KMSInvalidStateException", "is pending deletion.")
-NOT_PENDING = ("KMSInvalidStateException", "is not pending deletion.")
-REFUSED = {
-    **{(operation, "Disabled"): ("DisabledException", "is disabled.") for operation in (*USES, "GetPublicKey")},
-    **{(operation, "PendingDeletion"): PENDING for operation in (*USES, *CHANGES)},
-    **{("CancelKeyDeletion", state): NOT_PENDING for state in ("Enabled", "Disabled")},
+PENDING_DELETION_ERROR = ("KMSInvalidStateException", "is pending deletion.")
+NOT_PENDING_DELETION_ERROR = ("KMSInvalidStateException", "is not pending deletion.")
+EXPECTED_ERRORS = {
+    **{
+        (operation, "Disabled"): ("DisabledException", "is disabled.")
+        for operation in (*OPERATIONS_NEEDING_ENABLED_KEY, "GetPublicKey")
+    },
+    **{
+        (operation, "PendingDeletion"): PENDING_DELETION_ERROR
+        for operation in (*OPERATIONS_NEEDING_ENABLED_KEY, *OPERATIONS_BLOCKED_BY_PENDING_DELETION)
+    },
+    **{("CancelKeyDeletion", state): NOT_PENDING_DELETION_ERROR for state in ("Enabled", "Disabled")},
 }
 """What is said of the key; everything else succeeds."""
 
 
-@pytest.mark.parametrize("state", STATES)
-@pytest.mark.parametrize("operation", [*USES, *CHANGES, *ALWAYS, "CancelKeyDeletion"])
+@pytest.mark.parametrize("state", SETUP_REQUESTS_BY_STATE)
+@pytest.mark.parametrize(
+    "operation",
+    [
+        *OPERATIONS_NEEDING_ENABLED_KEY,
+        *OPERATIONS_BLOCKED_BY_PENDING_DELETION,
+        *ALWAYS_ALLOWED_OPERATIONS,
+        "CancelKeyDeletion",
+    ],
+)
 def test_the_key_state_decides_which_operations_succeed(kms: Any, operation: str, state: str) -> None:
     """The error begins with the key's ARN, and leaves the state unchanged."""
     key, members = prepare_request(kms, operation)
-    for name, more in STATES[state].items():
+    for name, more in SETUP_REQUESTS_BY_STATE[state].items():
         send(kms, name, KeyId=key["KeyId"], **more)
-    expected = REFUSED.get((operation, state))
+    expected = EXPECTED_ERRORS.get((operation, state))
     if expected is None:
         send(kms, operation, **members)
         return

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
 pytestmark = pytest.mark.slow
 
 MESSAGE = b"pay 100 to Alice"
-SIGNING = {
+SIGNING_ALGORITHMS_BY_SPEC = {
     "RSA_2048": ("RSASSA_PSS_SHA_256", "RSASSA_PKCS1_V1_5_SHA_512"),
     "RSA_3072": ("RSASSA_PSS_SHA_384",),
     "RSA_4096": ("RSASSA_PKCS1_V1_5_SHA_256",),
@@ -34,7 +34,7 @@ SIGNING = {
     "ML_DSA_65": ("ML_DSA_SHAKE_256",),
     "ML_DSA_87": ("ML_DSA_SHAKE_256",),
 }
-PAIRS = (
+DATA_KEY_PAIR_SPECS = (
     *("RSA_2048", "ECC_NIST_P256", "ECC_NIST_P521", "ECC_SECG_P256K1", "ECC_NIST_EDWARDS25519"),
     *("ML_KEM_768", "ML_DSA_44", "ML_DSA_65", "ML_DSA_87"),
 )
@@ -47,14 +47,14 @@ def create(kms: Any, spec: str, usage: str) -> str:
     return str(told["Arn"])
 
 
-def code(call: Any, **members: Any) -> str:
+def get_error_code(call: Any, **members: Any) -> str:
     """Return the name of a call's error."""
     with pytest.raises(ClientError) as caught:
         call(**members)
     return str(caught.value.response["Error"]["Code"])
 
 
-def check(public: Any, algorithm: str, signature: bytes) -> None:
+def verify_with_library(public: Any, algorithm: str, signature: bytes) -> None:
     """Verify a signature with the library."""
     if isinstance(public, (Ed25519PublicKey, mldsa.MLDSA44PublicKey, mldsa.MLDSA65PublicKey, mldsa.MLDSA87PublicKey)):
         public.verify(signature, MESSAGE)
@@ -68,20 +68,20 @@ def check(public: Any, algorithm: str, signature: bytes) -> None:
         public.verify(signature, MESSAGE, padding.PKCS1v15(), chosen)
 
 
-@pytest.mark.parametrize("spec", SIGNING)
+@pytest.mark.parametrize("spec", SIGNING_ALGORITHMS_BY_SPEC)
 def test_signatures_verify_with_the_service_and_the_library(kms: Any, spec: str) -> None:
     """An altered message or signature is refused."""
     key = create(kms, spec, "SIGN_VERIFY")
     told = kms.get_public_key(KeyId=key)
     public = load_der_public_key(told["PublicKey"])
-    for algorithm in SIGNING[spec]:
+    for algorithm in SIGNING_ALGORITHMS_BY_SPEC[spec]:
         assert algorithm in told["SigningAlgorithms"]
         members = {"KeyId": key, "Message": MESSAGE, "SigningAlgorithm": algorithm}
         signature = kms.sign(**members)["Signature"]
-        check(public, algorithm, signature)
+        verify_with_library(public, algorithm, signature)
         assert kms.verify(Signature=signature, **members)["SignatureValid"] is True
         members["Message"] = MESSAGE + b"0"
-        assert code(kms.verify, Signature=signature, **members) == "KMSInvalidSignatureException"
+        assert get_error_code(kms.verify, Signature=signature, **members) == "KMSInvalidSignatureException"
 
 
 def test_openssl_verifies_a_signature_over_a_digest(kms: Any, tmp_path: Path) -> None:
@@ -121,10 +121,10 @@ def test_rsa_ciphertexts_of_the_service_and_the_library_decrypt(kms: Any, algori
         assert (opened["Plaintext"], opened["EncryptionAlgorithm"]) == (MESSAGE, algorithm)
         assert "KeyMaterialId" not in opened
     changed = bytes(256)
-    assert code(kms.decrypt, KeyId=key, CiphertextBlob=changed, EncryptionAlgorithm=algorithm) == (
+    assert get_error_code(kms.decrypt, KeyId=key, CiphertextBlob=changed, EncryptionAlgorithm=algorithm) == (
         "InvalidCiphertextException"
     )
-    assert code(kms.encrypt, KeyId=key, Plaintext=MESSAGE) == "InvalidKeyUsageException"
+    assert get_error_code(kms.encrypt, KeyId=key, Plaintext=MESSAGE) == "InvalidKeyUsageException"
 
 
 @pytest.mark.parametrize("bits", [224, 256, 384, 512])
@@ -135,7 +135,7 @@ def test_macs_verify_only_for_their_message(kms: Any, bits: int) -> None:
     assert len(mac) == bits // 8
     assert kms.verify_mac(Mac=mac, **members)["MacValid"] is True
     members["Message"] = MESSAGE + b"0"
-    assert code(kms.verify_mac, Mac=mac, **members) == "KMSInvalidMacException"
+    assert get_error_code(kms.verify_mac, Mac=mac, **members) == "KMSInvalidMacException"
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_a_shared_secret_equals_that_of_the_library(kms: Any, spec: str, curve: 
     own = peer.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     answer = kms.derive_shared_secret(KeyId=key, PublicKey=own, KeyAgreementAlgorithm="ECDH")
     assert answer["SharedSecret"] == peer.exchange(ec.ECDH(), public)
-    assert code(kms.derive_shared_secret, KeyId=key, PublicKey=b"x", KeyAgreementAlgorithm="ECDH") == (
+    assert get_error_code(kms.derive_shared_secret, KeyId=key, PublicKey=b"x", KeyAgreementAlgorithm="ECDH") == (
         "ValidationException"
     )
 
@@ -169,7 +169,7 @@ def test_encapsulated_secrets_of_the_service_and_the_library_decapsulate(kms: An
         assert kms.decapsulate(SharedSecretCiphertextBlob=blob, **members)["SharedSecret"] == secret
 
 
-@pytest.mark.parametrize("spec", PAIRS)
+@pytest.mark.parametrize("spec", DATA_KEY_PAIR_SPECS)
 def test_the_keys_of_a_data_key_pair_belong_together(kms: Any, spec: str) -> None:
     """The private key is decrypted from its ciphertext."""
     key = str(kms.create_key()["KeyMetadata"]["KeyId"])
@@ -185,7 +185,7 @@ def test_dry_runs_of_every_operation_report_success(kms: Any) -> None:
     signing = create(kms, "ECC_NIST_P256", "SIGN_VERIFY")
     mac = create(kms, "HMAC_256", "GENERATE_VERIFY_MAC")
     sign = {"KeyId": signing, "Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256", "DryRun": True}
-    assert code(kms.sign, **sign) == "DryRunOperationException"
-    assert code(kms.generate_mac, KeyId=mac, Message=MESSAGE, MacAlgorithm="HMAC_SHA_256", DryRun=True) == (
+    assert get_error_code(kms.sign, **sign) == "DryRunOperationException"
+    assert get_error_code(kms.generate_mac, KeyId=mac, Message=MESSAGE, MacAlgorithm="HMAC_SHA_256", DryRun=True) == (
         "DryRunOperationException"
     )

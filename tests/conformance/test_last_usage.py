@@ -9,17 +9,24 @@ from botocore import xform_name
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
-from tests.conformance.requests import CRYPTOGRAPHIC_OPERATIONS, KEM, create_key, expect_error, prepare_request, send
+from tests.conformance.requests import (
+    CRYPTOGRAPHIC_OPERATIONS,
+    KEM_MEMBERS,
+    create_key,
+    expect_error,
+    prepare_request,
+    send,
+)
 
 pytestmark = pytest.mark.slow
 
-MINUTES = timedelta(minutes=5)
+MAX_CLOCK_SKEW = timedelta(minutes=5)
 """How far clocks may differ."""
-LATER_USES = frozenset({"Decapsulate", "Decrypt", "ReEncrypt", "Verify", "VerifyMac"})
+OPERATIONS_NEEDING_PRIOR_USE = frozenset({"Decapsulate", "Decrypt", "ReEncrypt", "Verify", "VerifyMac"})
 """Those that need another use before them."""
 
 
-@pytest.mark.parametrize("operation", sorted({*CRYPTOGRAPHIC_OPERATIONS} - LATER_USES))
+@pytest.mark.parametrize("operation", sorted({*CRYPTOGRAPHIC_OPERATIONS} - OPERATIONS_NEEDING_PRIOR_USE))
 def test_only_successful_uses_are_reported(kms: Any, operation: str) -> None:
     """By key id or ARN. Descriptions and refused requests do not count."""
     key, members = prepare_request(kms, operation)
@@ -32,7 +39,7 @@ def test_only_successful_uses_are_reported(kms: Any, operation: str) -> None:
     used = send(kms, "GetKeyLastUsage", KeyId=key["Arn"])["KeyLastUsage"]
     assert (used["Operation"], used["KmsRequestId"]) == (operation, request)
     assert UUID(used["CloudTrailEventId"]) != UUID(request)
-    assert abs(used["Timestamp"] - created) < MINUTES
+    assert abs(used["Timestamp"] - created) < MAX_CLOCK_SKEW
 
 
 def test_reencrypt_counts_as_a_use_of_the_destination_key(kms: Any) -> None:
@@ -49,6 +56,6 @@ def test_decapsulation_counts_as_a_use(kms: Any) -> None:
     public = load_der_public_key(send(kms, "GetPublicKey", KeyId=key)["PublicKey"])
     assert isinstance(public, MLKEM768PublicKey)
     shared, encapsulated = public.encapsulate()
-    opened = send(kms, "Decapsulate", KeyId=key, SharedSecretCiphertextBlob=encapsulated, **KEM)
+    opened = send(kms, "Decapsulate", KeyId=key, SharedSecretCiphertextBlob=encapsulated, **KEM_MEMBERS)
     assert opened["SharedSecret"] == shared
     assert send(kms, "GetKeyLastUsage", KeyId=key)["KeyLastUsage"]["Operation"] == "Decapsulate"

@@ -8,11 +8,11 @@ import pytest
 
 from tests.conformance.requests import (
     KEY_KINDS,
-    MAC,
+    MAC_MEMBERS,
     MATERIAL,
     MESSAGE,
     NO_EXPIRATION,
-    SIGNING,
+    SIGN_MEMBERS,
     create_key,
     expect_error,
     make_import_members,
@@ -24,15 +24,15 @@ pytestmark = pytest.mark.slow
 
 REPLICATION_TIMEOUT_SECONDS = 60.0
 """Seconds in which regions tell each other what they share."""
-NONE = f"mrk-{'0' * 32}"
+MISSING_KEY_ID = f"mrk-{'0' * 32}"
 
 
-def region(client: Any) -> str:
+def get_region(client: Any) -> str:
     """Return a client's region."""
     return str(client.meta.region_name)
 
 
-def description(client: Any, key: str) -> dict[str, Any]:
+def describe_key(client: Any, key: str) -> dict[str, Any]:
     """Describe a key."""
     metadata: dict[str, Any] = send(client, "DescribeKey", KeyId=key)["KeyMetadata"]
     return metadata
@@ -46,11 +46,11 @@ def wait_until(holds: Callable[[], bool]) -> None:
         time.sleep(0.05)
 
 
-def replicated(kms: Any, elsewhere: Any, kind: str = "symmetric") -> str:
+def create_replicated_key(kms: Any, elsewhere: Any, kind: str = "symmetric") -> str:
     """Return the id of a new key with a usable replica."""
     key = create_key(kms, kind, MultiRegion=True)["KeyId"]
-    send(kms, "ReplicateKey", KeyId=key, ReplicaRegion=region(elsewhere))
-    wait_until(lambda: description(elsewhere, key)["KeyState"] == "Enabled")
+    send(kms, "ReplicateKey", KeyId=key, ReplicaRegion=get_region(elsewhere))
+    wait_until(lambda: describe_key(elsewhere, key)["KeyState"] == "Enabled")
     return str(key)
 
 
@@ -64,24 +64,24 @@ def test_a_new_replica_has_the_metadata_of_its_primary(kms: Any, replica_kms: An
         "BypassPolicyLockoutSafetyCheck": True,
         "Tags": [{"TagKey": "of", "TagValue": kind}],
     }
-    answer = send(kms, "ReplicateKey", KeyId=primary["Arn"], ReplicaRegion=region(replica_kms), **own)
+    answer = send(kms, "ReplicateKey", KeyId=primary["Arn"], ReplicaRegion=get_region(replica_kms), **own)
     replica = answer["ReplicaKeyMetadata"]
     assert (replica["KeyState"], replica["Enabled"]) == ("Creating", False)
     assert (answer["ReplicaPolicy"], answer["ReplicaTags"]) == (own["Policy"], own["Tags"])
     where = {
-        "PrimaryKey": {"Arn": primary["Arn"], "Region": region(kms)},
-        "ReplicaKeys": [{"Arn": replica["Arn"], "Region": region(replica_kms)}],
+        "PrimaryKey": {"Arn": primary["Arn"], "Region": get_region(kms)},
+        "ReplicaKeys": [{"Arn": replica["Arn"], "Region": get_region(replica_kms)}],
     }
     assert replica["MultiRegionConfiguration"] == {"MultiRegionKeyType": "REPLICA", **where}
     changed = {name for name, value in replica.items() if primary.get(name) != value}
     assert changed == {"Arn", "CreationDate", "Description", "Enabled", "KeyState", "MultiRegionConfiguration"}
-    wait_until(lambda: description(replica_kms, primary["KeyId"])["Enabled"])
-    assert description(kms, primary["KeyId"])["MultiRegionConfiguration"] == {"MultiRegionKeyType": "PRIMARY", **where}
+    wait_until(lambda: describe_key(replica_kms, primary["KeyId"])["Enabled"])
+    assert describe_key(kms, primary["KeyId"])["MultiRegionConfiguration"] == {"MultiRegionKeyType": "PRIMARY", **where}
 
 
 def test_ciphertexts_decrypt_in_the_other_region(kms: Any, replica_kms: Any) -> None:
     """Before and after a rotation, in both directions."""
-    key = replicated(kms, replica_kms)
+    key = create_replicated_key(kms, replica_kms)
     clients = (kms, replica_kms)
     blobs = [send(one, "Encrypt", KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"] for one in clients]
     send(kms, "RotateKeyOnDemand", KeyId=key)
@@ -95,14 +95,18 @@ def test_ciphertexts_decrypt_in_the_other_region(kms: Any, replica_kms: Any) -> 
 
 def test_each_region_reports_its_own_last_use(kms: Any, replica_kms: Any) -> None:
     """Decrypting or verifying in the other region is that region's first use."""
-    key, pair, mac = (replicated(kms, replica_kms, kind) for kind in ("symmetric", "signing", "mac"))
+    key, pair, mac = (create_replicated_key(kms, replica_kms, kind) for kind in ("symmetric", "signing", "mac"))
     uses: dict[str, dict[str, Any]] = {
         "Decrypt": {
             "KeyId": key,
             "CiphertextBlob": send(kms, "Encrypt", KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"],
         },
-        "Verify": {"KeyId": pair, "Signature": send(kms, "Sign", KeyId=pair, **SIGNING)["Signature"], **SIGNING},
-        "VerifyMac": {"KeyId": mac, "Mac": send(kms, "GenerateMac", KeyId=mac, **MAC)["Mac"], **MAC},
+        "Verify": {
+            "KeyId": pair,
+            "Signature": send(kms, "Sign", KeyId=pair, **SIGN_MEMBERS)["Signature"],
+            **SIGN_MEMBERS,
+        },
+        "VerifyMac": {"KeyId": mac, "Mac": send(kms, "GenerateMac", KeyId=mac, **MAC_MEMBERS)["Mac"], **MAC_MEMBERS},
     }
     for operation, members in uses.items():
         assert send(replica_kms, "GetKeyLastUsage", KeyId=members["KeyId"])["KeyLastUsage"] == {}
@@ -123,8 +127,8 @@ def test_material_is_imported_into_each_region(kms: Any, replica_kms: Any) -> No
         return [each["KeyMaterialState"] for each in listed]
 
     bring(kms, MATERIAL)
-    send(kms, "ReplicateKey", **name, ReplicaRegion=region(replica_kms))
-    wait_until(lambda: description(replica_kms, key["KeyId"])["KeyState"] == "PendingImport")
+    send(kms, "ReplicateKey", **name, ReplicaRegion=get_region(replica_kms))
+    wait_until(lambda: describe_key(replica_kms, key["KeyId"])["KeyState"] == "PendingImport")
     bring(replica_kms, MATERIAL)
     sealed = send(kms, "Encrypt", **name, Plaintext=MESSAGE)["CiphertextBlob"]
     assert send(replica_kms, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == MESSAGE
@@ -138,44 +142,44 @@ def test_material_is_imported_into_each_region(kms: Any, replica_kms: Any) -> No
 
 def test_the_primary_region_can_change(kms: Any, replica_kms: Any) -> None:
     """Only a primary key can be replicated, rotated or replaced as primary."""
-    key = replicated(kms, replica_kms)
+    key = create_replicated_key(kms, replica_kms)
     not_primary = (
         "UnsupportedOperationException",
-        f"{description(replica_kms, key)['Arn']} is not a multi-region primary key.",
+        f"{describe_key(replica_kms, key)['Arn']} is not a multi-region primary key.",
     )
     deciding: dict[str, dict[str, str]] = {
-        "ReplicateKey": {"ReplicaRegion": region(kms)},
-        "UpdatePrimaryRegion": {"PrimaryRegion": region(kms)},
+        "ReplicateKey": {"ReplicaRegion": get_region(kms)},
+        "UpdatePrimaryRegion": {"PrimaryRegion": get_region(kms)},
         "RotateKeyOnDemand": {},
         "EnableKeyRotation": {},
         "DisableKeyRotation": {},
     }
     for operation, members in deciding.items():
         assert expect_error(replica_kms, operation, KeyId=key, **members) == not_primary
-    send(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(replica_kms))
-    wait_until(lambda: description(replica_kms, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY")
-    wait_until(lambda: description(kms, key)["KeyState"] == "Enabled")
-    configuration = description(kms, key)["MultiRegionConfiguration"]
+    send(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=get_region(replica_kms))
+    wait_until(lambda: describe_key(replica_kms, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY")
+    wait_until(lambda: describe_key(kms, key)["KeyState"] == "Enabled")
+    configuration = describe_key(kms, key)["MultiRegionConfiguration"]
     assert configuration["MultiRegionKeyType"] == "REPLICA"
-    assert configuration["PrimaryKey"]["Region"] == region(replica_kms)
+    assert configuration["PrimaryKey"]["Region"] == get_region(replica_kms)
 
 
 def test_a_primary_key_is_not_deleted_before_its_replicas(kms: Any, replica_kms: Any) -> None:
     """It waits without a date. After a cancellation it is disabled like any other key."""
-    key = replicated(kms, replica_kms)
+    key = create_replicated_key(kms, replica_kms)
     scheduled = send(kms, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
     assert scheduled == {
-        "KeyId": description(kms, key)["Arn"],
+        "KeyId": describe_key(kms, key)["Arn"],
         "KeyState": "PendingReplicaDeletion",
         "PendingWindowInDays": 7,
     }
-    waiting = description(kms, key)
+    waiting = describe_key(kms, key)
     assert (waiting["PendingDeletionWindowInDays"], "DeletionDate" in waiting) == (7, False)
     words = f"{waiting['Arn']} is pending replica deletion."
     using: dict[str, dict[str, Any]] = {
         "Encrypt": {"Plaintext": MESSAGE},
-        "ReplicateKey": {"ReplicaRegion": region(replica_kms)},
-        "UpdatePrimaryRegion": {"PrimaryRegion": region(replica_kms)},
+        "ReplicateKey": {"ReplicaRegion": get_region(replica_kms)},
+        "UpdatePrimaryRegion": {"PrimaryRegion": get_region(replica_kms)},
     }
     for operation, members in using.items():
         assert expect_error(kms, operation, KeyId=key, **members) == ("KMSInvalidStateException", words)
@@ -183,14 +187,14 @@ def test_a_primary_key_is_not_deleted_before_its_replicas(kms: Any, replica_kms:
     assert again == ("KMSInvalidStateException", f"{waiting['Arn']} is pending deletion.")  # as Terraform knows it
     assert send(replica_kms, "ScheduleKeyDeletion", KeyId=key)["KeyState"] == "PendingDeletion"
     send(kms, "CancelKeyDeletion", KeyId=key)
-    assert description(kms, key)["KeyState"] == "Disabled"
+    assert describe_key(kms, key)["KeyState"] == "Disabled"
 
 
 @pytest.mark.parametrize("operation", ["ReplicateKey", "UpdatePrimaryRegion"])
 def test_a_key_that_cannot_be_replicated_is_refused(kms: Any, replica_kms: Any, operation: str) -> None:
     """Single-Region, disabled and missing keys."""
     member = {"ReplicateKey": "ReplicaRegion", "UpdatePrimaryRegion": "PrimaryRegion"}[operation]
-    where = {member: region(replica_kms)}
+    where = {member: get_region(replica_kms)}
     single = create_key(kms)
     told_so = expect_error(kms, operation, KeyId=single["KeyId"], **where)
     assert told_so == ("UnsupportedOperationException", f"{single['Arn']} is not a multi-region primary key.")
@@ -200,13 +204,13 @@ def test_a_key_that_cannot_be_replicated_is_refused(kms: Any, replica_kms: Any, 
         "DisabledException",
         f"{key['Arn']} is disabled.",
     )
-    assert expect_error(kms, operation, KeyId=NONE, **where)[0] == "NotFoundException"
+    assert expect_error(kms, operation, KeyId=MISSING_KEY_ID, **where)[0] == "NotFoundException"
 
 
 def test_an_invalid_replica_is_refused(kms: Any, kms_without_retries: Any, replica_kms: Any) -> None:
     """There is one per region, and its policy and tags must be valid for a new key."""
     key = create_key(kms, MultiRegion=True)["KeyId"]
-    there = {"KeyId": key, "ReplicaRegion": region(replica_kms)}
+    there = {"KeyId": key, "ReplicaRegion": get_region(replica_kms)}
     assert expect_error(kms, "ReplicateKey", **there, Policy="{}")[0] == "MalformedPolicyDocumentException"
     twice = [{"TagKey": "a", "TagValue": "1"}, {"TagKey": "a", "TagValue": "2"}]
     assert expect_error(kms, "ReplicateKey", **there, Tags=twice) == ("TagException", "Duplicate tag keys")
@@ -215,10 +219,11 @@ def test_an_invalid_replica_is_refused(kms: Any, kms_without_retries: Any, repli
         == "LimitExceededException"
     )
     assert (
-        expect_error(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(replica_kms))[0] == "NotFoundException"
+        expect_error(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=get_region(replica_kms))[0]
+        == "NotFoundException"
     )
     assert expect_error(replica_kms, "DescribeKey", KeyId=key)[0] == "NotFoundException"
     send(kms, "ReplicateKey", **there)
     words = "You can create only one replica of each primary key in each AWS Region."
     assert expect_error(kms, "ReplicateKey", **there) == ("AlreadyExistsException", words)
-    assert expect_error(kms, "ReplicateKey", KeyId=key, ReplicaRegion=region(kms))[0] == "AlreadyExistsException"
+    assert expect_error(kms, "ReplicateKey", KeyId=key, ReplicaRegion=get_region(kms))[0] == "AlreadyExistsException"

@@ -18,65 +18,65 @@ from tests.conformance.requests import (
 
 pytestmark = pytest.mark.slow
 
-ENTRIES = 5
+MIN_ENTRY_COUNT = 5
 """Each list has at least so many; of pages of two the last one is shorter."""
 
 
-def _of_key(fill: Callable[[Any, dict[str, Any], int], Any]) -> Callable[[Any], dict[str, Any]]:
+def _make_key_list_setup(fill: Callable[[Any, dict[str, Any], int], Any]) -> Callable[[Any], dict[str, Any]]:
     """Return a function that creates a key with entries, and returns the members of the list request."""
 
     def made(client: Any) -> dict[str, Any]:
         key = create_key(client)
-        for number in range(ENTRIES):
+        for number in range(MIN_ENTRY_COUNT):
             fill(client, key, number)
         return {"KeyId": key["KeyId"]}
 
     return made
 
 
-def _keys(client: Any) -> dict[str, Any]:
-    for _ in range(ENTRIES):
+def _create_keys(client: Any) -> dict[str, Any]:
+    for _ in range(MIN_ENTRY_COUNT):
         create_key(client)
     return {}
 
 
-def _aliases(client: Any) -> dict[str, Any]:
-    for _ in range(ENTRIES):
+def _create_aliases(client: Any) -> dict[str, Any]:
+    for _ in range(MIN_ENTRY_COUNT):
         create_alias(client, create_key(client))
     return {}
 
 
-def _retirable(client: Any) -> dict[str, Any]:
+def _create_retirable_grants(client: Any) -> dict[str, Any]:
     """Return a principal with grants on several keys."""
     keys = [create_key(client) for _ in range(2)]
     principal = make_principal_arn(keys[0], keys[0]["KeyId"])
-    for number in range(ENTRIES):
+    for number in range(MIN_ENTRY_COUNT):
         create_grant(client, keys[number % 2], RetiringPrincipal=principal)
     return {"RetiringPrincipal": principal}
 
 
 LISTS: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
-    "ListAliases": ("Aliases", _aliases),
-    "ListGrants": ("Grants", _of_key(lambda client, key, _: create_grant(client, key))),
+    "ListAliases": ("Aliases", _create_aliases),
+    "ListGrants": ("Grants", _make_key_list_setup(lambda client, key, _: create_grant(client, key))),
     "ListKeyRotations": (
         "Rotations",
-        _of_key(lambda client, key, _: send(client, "RotateKeyOnDemand", KeyId=key["KeyId"])),
+        _make_key_list_setup(lambda client, key, _: send(client, "RotateKeyOnDemand", KeyId=key["KeyId"])),
     ),
-    "ListKeys": ("Keys", _keys),
+    "ListKeys": ("Keys", _create_keys),
     "ListResourceTags": (
         "Tags",
-        _of_key(
+        _make_key_list_setup(
             lambda client, key, number: send(
                 client, "TagResource", KeyId=key["KeyId"], Tags=[{"TagKey": f"tag {number}", "TagValue": ""}]
             )
         ),
     ),
-    "ListRetirableGrants": ("Grants", _retirable),
+    "ListRetirableGrants": ("Grants", _create_retirable_grants),
 }
 """The member that holds the entries, and what makes some."""
 
 
-def pages(client: Any, operation: str, limit: int, members: dict[str, Any]) -> list[dict[str, Any]]:
+def fetch_all_pages(client: Any, operation: str, limit: int, members: dict[str, Any]) -> list[dict[str, Any]]:
     """Return all pages; every page except the last has a marker."""
     found = [send(client, operation, Limit=limit, **members)]
     while found[-1]["Truncated"]:
@@ -90,11 +90,11 @@ def test_pages_of_any_size_contain_each_entry_once(kms: Any, operation: str) -> 
     """In the same order."""
     member, fill = LISTS[operation]
     members = fill(kms)
-    whole = [entry for page in pages(kms, operation, 50, members) for entry in page[member]]
+    whole = [entry for page in fetch_all_pages(kms, operation, 50, members) for entry in page[member]]
     texts = [json.dumps(entry, default=str, sort_keys=True) for entry in whole]
-    assert len(set(texts)) == len(texts) >= ENTRIES
+    assert len(set(texts)) == len(texts) >= MIN_ENTRY_COUNT
     for limit in (1, 2):
-        found = pages(kms, operation, limit, members)
+        found = fetch_all_pages(kms, operation, limit, members)
         assert [entry for page in found for entry in page[member]] == whole
         assert all(len(page[member]) <= limit for page in found)
 
@@ -123,7 +123,7 @@ def test_the_aliases_of_one_key_are_paginated(kms: Any) -> None:
     for name in names[1:]:
         send(kms, "CreateAlias", AliasName=name, TargetKeyId=key["KeyId"])
     create_alias(kms, other)
-    found = pages(kms, "ListAliases", 1, {"KeyId": key["Arn"]})
+    found = fetch_all_pages(kms, "ListAliases", 1, {"KeyId": key["Arn"]})
     assert sorted(entry["AliasName"] for page in found for entry in page["Aliases"]) == sorted(names)
     assert {entry["TargetKeyId"] for page in found for entry in page["Aliases"]} == {key["KeyId"]}
 

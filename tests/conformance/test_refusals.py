@@ -10,7 +10,7 @@ from tests.conformance.requests import (
     CRYPTOGRAPHIC_OPERATIONS,
     KEY_KIND_BY_OPERATION,
     MESSAGE,
-    SIGNING,
+    SIGN_MEMBERS,
     create_alias,
     create_grant,
     create_key,
@@ -46,7 +46,7 @@ def test_an_algorithm_that_does_not_fit_the_key_spec_is_refused(kms: Any) -> Non
         "InvalidKeyUsageException",
         "Algorithm ECDSA_SHA_384 is incompatible with key spec ECC_NIST_P256.",
     )
-    response = expect_error(kms, "Sign", KeyId=signing, **{**SIGNING, "MessageType": "DIGEST"})
+    response = expect_error(kms, "Sign", KeyId=signing, **{**SIGN_MEMBERS, "MessageType": "DIGEST"})
     assert response == ("ValidationException", "Digest is invalid length for algorithm ECDSA_SHA_256.")
 
 

@@ -13,11 +13,11 @@ from botocore.credentials import Credentials
 
 pytestmark = pytest.mark.slow
 
-MISMATCH = (
+SIGNATURE_MISMATCH_MESSAGE = (
     "The request signature we calculated does not match the signature you provided. "
     "Check your AWS Secret Access Key and signing method. Consult the service documentation for details."
 )
-UNKNOWN = ("UnrecognizedClientException", "The security token included in the request is invalid.")
+UNKNOWN_CREDENTIALS_ERROR = ("UnrecognizedClientException", "The security token included in the request is invalid.")
 
 
 class Signature(NamedTuple):
@@ -46,13 +46,13 @@ class Signer(SigV4Auth):
 
 
 @pytest.fixture
-def valid(kms: Any) -> Signature:
+def valid_signature(kms: Any) -> Signature:
     """Return the parameters of a valid signature."""
     found = kms._request_signer._credentials.get_frozen_credentials()  # noqa: SLF001 - the same for what is sent by hand
     return Signature(Credentials(found.access_key, found.secret_key, found.token), kms.meta.region_name)
 
 
-def answer(kms: Any, how: Signature, change: Callable[[str], str | None] = str) -> tuple[str, str]:
+def fetch_error(kms: Any, how: Signature, change: Callable[[str], str | None] = str) -> tuple[str, str]:
     """Return the error for a request with an altered Authorization header."""
     target = {"X-Amz-Target": "TrentService.ListKeys", "Content-Type": "application/x-amz-json-1.1"}
     request = AWSRequest("POST", kms.meta.endpoint_url, data=b"{}", headers=target)
@@ -67,59 +67,62 @@ def answer(kms: Any, how: Signature, change: Callable[[str], str | None] = str) 
     return body.get("__type", ""), body.get("message", "")
 
 
-def test_a_valid_signature_is_accepted(kms: Any, valid: Signature) -> None:
+def test_a_valid_signature_is_accepted(kms: Any, valid_signature: Signature) -> None:
     """Also with a clock four minutes behind or ahead. Otherwise the next tests would show nothing."""
     for late in (0, 240, -240):
-        assert answer(kms, valid._replace(late=late)) == ("", "")
+        assert fetch_error(kms, valid_signature._replace(late=late)) == ("", "")
 
 
-def test_unknown_credentials_are_refused(kms: Any, valid: Signature) -> None:
+def test_unknown_credentials_are_refused(kms: Any, valid_signature: Signature) -> None:
     """By access key, secret and session token."""
-    key, secret = valid.credentials.access_key, valid.credentials.secret_key
+    key, secret = valid_signature.credentials.access_key, valid_signature.credentials.secret_key
     for stranger in (Credentials("AKIANOBODYNOBODYNOBO", secret), Credentials(key, secret, "no token")):
-        assert answer(kms, valid._replace(credentials=stranger)) == UNKNOWN
-    forger = Credentials(key, secret[::-1], valid.credentials.token)
-    assert answer(kms, valid._replace(credentials=forger)) == ("InvalidSignatureException", MISMATCH)
+        assert fetch_error(kms, valid_signature._replace(credentials=stranger)) == UNKNOWN_CREDENTIALS_ERROR
+    forger = Credentials(key, secret[::-1], valid_signature.credentials.token)
+    assert fetch_error(kms, valid_signature._replace(credentials=forger)) == (
+        "InvalidSignatureException",
+        SIGNATURE_MISMATCH_MESSAGE,
+    )
 
 
 @pytest.mark.parametrize(
     ("late", "words"), [(600, ("expired", "earlier", "-")), (-600, ("not yet current", "later", "+"))]
 )
 def test_a_signature_with_a_clock_wrong_by_over_five_minutes_is_refused(
-    kms: Any, valid: Signature, late: int, words: tuple[str, ...]
+    kms: Any, valid_signature: Signature, late: int, words: tuple[str, ...]
 ) -> None:
     """The message contains both times and the limit."""
     what, order, sign = words
-    code, message = answer(kms, valid._replace(late=late))
+    code, message = fetch_error(kms, valid_signature._replace(late=late))
     assert code == "InvalidSignatureException"
     assert message.startswith(f"Signature {what}: 20")
     assert f"Z is {'now' if late > 0 else 'still'} {order} than 20" in message
     assert message.endswith(f"Z {sign} 5 min.)")
 
 
-def test_a_wrong_credential_scope_is_refused(kms: Any, valid: Signature) -> None:
+def test_a_wrong_credential_scope_is_refused(kms: Any, valid_signature: Signature) -> None:
     """Region, service and terminator."""
     scope = "Credential should be scoped "
     for how, change, words in (
-        (valid._replace(region="mars-north-1"), str, "to a valid region"),
-        (valid._replace(service="s3"), str, "to correct service: 'kms'."),
-        (valid._replace(service="sts"), str, "to correct service: 'kms'."),
+        (valid_signature._replace(region="mars-north-1"), str, "to a valid region"),
+        (valid_signature._replace(service="s3"), str, "to correct service: 'kms'."),
+        (valid_signature._replace(service="sts"), str, "to correct service: 'kms'."),
         (
-            valid,
+            valid_signature,
             lambda header: header.replace("aws4_request", "aws5_request"),
             "with a valid terminator: 'aws4_request'",
         ),
     ):
-        code, message = answer(kms, how, change)
+        code, message = fetch_error(kms, how, change)
         assert code == "InvalidSignatureException"
         assert message.startswith(scope + words)
 
 
-def test_a_missing_or_incomplete_authorization_header_is_refused(kms: Any, valid: Signature) -> None:
-    assert answer(kms, valid, lambda _: None)[0] == "MissingAuthenticationTokenException"
-    cut = answer(kms, valid, lambda header: header.partition(", Signature=")[0])
+def test_a_missing_or_incomplete_authorization_header_is_refused(kms: Any, valid_signature: Signature) -> None:
+    assert fetch_error(kms, valid_signature, lambda _: None)[0] == "MissingAuthenticationTokenException"
+    cut = fetch_error(kms, valid_signature, lambda header: header.partition(", Signature=")[0])
     assert cut[0] == "IncompleteSignatureException"
     assert cut[1].startswith("Authorization header requires 'Signature' parameter.")
-    bare = answer(kms, valid, lambda header: header.replace("Signature=", "Signature"))
+    bare = fetch_error(kms, valid_signature, lambda header: header.replace("Signature=", "Signature"))
     assert bare[0] == "IncompleteSignatureException"
     assert "not a valid key=value pair (missing equal-sign) in Authorization header: '" in bare[1]

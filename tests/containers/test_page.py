@@ -13,7 +13,7 @@ from keystead.host.config.schema import KMIP_PORT
 from tests import kmip_messages as kmip
 from tests import post_quantum
 from tests.acceptance.kmip_client import KmipClient
-from tests.acceptance.kmip_setup import CREATE_CERTIFICATE, KmipClientFiles
+from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFiles
 from tests.acceptance.network import Namespace
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY
@@ -24,11 +24,11 @@ from tests.hosts.machines import can_lock_memory
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
 PAGE = "containers.md"
-THERE = "cd checkout/deploy/container"
-DECRYPT = "aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext --output text"
+CD_COMMAND = "cd checkout/deploy/container"
+DECRYPT_COMMAND = "aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext --output text"
 ENDPOINT = "--endpoint-url https://localhost:7600"
 IMAGE_PYTHON = "docker run --rm --network none --entrypoint python keystead"
-CHECK_DATABASE_TLS = """
+CHECK_DATABASE_TLS_SCRIPT = """
 import ssl
 from keystead.persistence.postgresql import build_connect_options
 context = build_connect_options("postgresql://db.example/keystead")["ssl"]
@@ -53,7 +53,7 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
         (building,) = pages.read_commands(PAGE, "The image")
         made.type("cd checkout", pages.substitute(building, {"podman build": "docker build --network host"}))
         (folder / "network.yaml").write_text("services: {init: {build: {network: host}}}")
-        made.type(THERE, f"docker compose --file compose.yaml --file {folder}/network.yaml build")
+        made.type(CD_COMMAND, f"docker compose --file compose.yaml --file {folder}/network.yaml build")
         sizes = made.type(
             "docker image inspect --format '{{.Size}}' keystead", "docker save keystead | gzip | wc --bytes"
         )
@@ -66,10 +66,10 @@ def stopped_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
 @pytest.fixture
 def engine(stopped_engine: Engine) -> Iterator[Engine]:
     """Run the engine in a network that leads nowhere, and then remove the test's installation and its image."""
-    with Namespace().entered(), stopped_engine.running():
+    with Namespace().enter(), stopped_engine.running():
         yield stopped_engine
         stopped_engine.type(
-            THERE,
+            CD_COMMAND,
             "docker compose --file compose.yaml --file compose.kmip.yaml --profile '*' down --volumes --timeout 0",
             "docker rmi --force keystead",
         )
@@ -78,16 +78,16 @@ def engine(stopped_engine: Engine) -> Iterator[Engine]:
 def check_tls(engine: Engine) -> None:
     version = engine.type(pages.substitute(post_quantum.VERSION_CHECK, {".venv/bin/python": IMAGE_PYTHON}))
     assert version.startswith("OpenSSL 3.5.")
-    assert post_quantum.NEGOTIATED in engine.type(THERE, post_quantum.CHECK)
-    engine.type(THERE, post_quantum.CLASSICAL_CHECK)
-    engine.type(f"{IMAGE_PYTHON} -c {shlex.quote(CHECK_DATABASE_TLS)}")
+    assert post_quantum.NEGOTIATED in engine.type(CD_COMMAND, post_quantum.POST_QUANTUM_CHECK_COMMAND)
+    engine.type(CD_COMMAND, post_quantum.CLASSICAL_CHECK_COMMAND)
+    engine.type(f"{IMAGE_PYTHON} -c {shlex.quote(CHECK_DATABASE_TLS_SCRIPT)}")
 
 
-def test_a_service_is_founded_used_and_restored(engine: Engine) -> None:
+def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     entering, starting, copying, exporting, creating = pages.read_commands(PAGE, "Containers")
     engine.type("cd checkout", entering, starting, copying)
     engine.type(
-        THERE,
+        CD_COMMAND,
         exporting,
         f"key=$({creating} --query KeyMetadata.KeyId --output text)",
         f"aws kms encrypt {ENDPOINT} --key-id $key --plaintext b2xk --query CiphertextBlob --output text"
@@ -95,38 +95,38 @@ def test_a_service_is_founded_used_and_restored(engine: Engine) -> None:
     )
 
     def decrypted() -> str:
-        return engine.type(THERE, exporting, f"{DECRYPT} {ENDPOINT}")
+        return engine.type(CD_COMMAND, exporting, f"{DECRYPT_COMMAND} {ENDPOINT}")
 
     old = decrypted()
     check_tls(engine)
     # The page copies the audit trail of module 1, which exists only once that module has served a request.
-    engine.type(THERE, "docker compose stop module-2")
-    wait_until(lambda: engine.attempt(THERE, exporting, f"{DECRYPT} {ENDPOINT}").returncode == 0)
-    engine.type(THERE, "docker compose start module-2")
+    engine.type(CD_COMMAND, "docker compose stop module-2")
+    wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"{DECRYPT_COMMAND} {ENDPOINT}").returncode == 0)
+    engine.type(CD_COMMAND, "docker compose start module-2")
     of_table = re.findall(r"\| `(docker compose .*?)` \|", pages.read_section(PAGE, "Containers"))
-    engine.type(THERE, *of_table)
+    engine.type(CD_COMMAND, *of_table)
     engine.type("cd checkout", *pages.read_commands("identity-service.md", "In containers"))
-    engine.type(THERE, "docker compose --profile '*' up --detach --wait")
+    engine.type(CD_COMMAND, "docker compose --profile '*' up --detach --wait")
     ready = engine.type("curl --silent --fail http://127.0.0.1:9464/metrics | grep ^keystead_ready").splitlines()
     assert {line.split()[-1] for line in ready} == {"1.0"}
-    engine.type(THERE, "docker compose restart database")
-    wait_until(lambda: engine.attempt(THERE, exporting, f"aws kms list-keys {ENDPOINT}").returncode == 0)
+    engine.type(CD_COMMAND, "docker compose restart database")
+    wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"aws kms list-keys {ENDPOINT}").returncode == 0)
 
-    engine.type(THERE, *pages.read_commands(PAGE, "Upgrade"))
+    engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypted() == old
-    engine.type(THERE, *pages.read_commands(PAGE, "Restore a backup"))
-    engine.type(THERE, copying.partition(" && ")[2])
+    engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Restore a backup"))
+    engine.type(CD_COMMAND, copying.partition(" && ")[2])
     assert decrypted() == old
 
 
 def test_a_kmip_client_creates_and_gets_a_key(engine: Engine) -> None:
     exporting, *commands = pages.read_commands("kmip.md", "In containers")
-    engine.type(THERE, CREATE_CERTIFICATE, exporting, "export COMPOSE_PROFILES=metrics", *commands)
-    paths = [Path(engine.type(THERE, "pwd"), name) for name in ("nas.pem", "nas.key", "ca.pem")]
+    engine.type(CD_COMMAND, CREATE_CERTIFICATE_COMMAND, exporting, "export COMPOSE_PROFILES=metrics", *commands)
+    paths = [Path(engine.type(CD_COMMAND, "pwd"), name) for name in ("nas.pem", "nas.key", "ca.pem")]
     on_host = KmipClientFiles("localhost", KMIP_PORT, *paths, "", "")
     in_network = on_host._replace(host="keystead-kmip")
     with KmipClient(on_host) as creator, KmipClient(in_network, address="127.0.0.1") as reader:
-        identifier = creator.store(kmip.create())
+        identifier = creator.store(kmip.make_create_item())
         key = creator.get(identifier)
         assert len(key) == 32
         assert reader.get(identifier) == key

@@ -12,7 +12,7 @@ from tests.effort import SOAK_MULTIPLIER
 from tests.fuzzing.targets import TARGETS
 
 FAILURE_DIRECTORY = Path("build/fuzzing")
-PROCESSES = 2
+PROCESS_COUNT = 2
 
 
 def fuzz(name):
@@ -33,7 +33,7 @@ def fuzz(name):
 def main():
     """Fuzz the named targets, or all; return 1 if one has a fault."""
     FAILURE_DIRECTORY.mkdir(parents=True, exist_ok=True)
-    with ThreadPoolExecutor(PROCESSES) as pool:
+    with ThreadPoolExecutor(PROCESS_COUNT) as pool:
         return 0 if all(list(pool.map(fuzz, sys.argv[1:] or TARGETS))) else 1
 
 

@@ -82,13 +82,15 @@ def _read_object_name(element):
 POLICY_SEEDS = tuple(
     policy.encode()
     for policy in (
-        world.format_policy(world.statement(Sid="one", Principal={"AWS": [world.ALICE_ARN, world.OTHER_ROOT_ARN]})),
         world.format_policy(
-            world.statement("Deny", NotAction=["kms:D*", "kms:?ncrypt"], NotPrincipal={"AWS": world.BOB_ARN}),
-            world.statement(Condition={"StringLike": {"aws:PrincipalTag/team": ["r*", "${aws:username, 'a'}"]}}),
+            world.make_statement(Sid="one", Principal={"AWS": [world.ALICE_ARN, world.OTHER_ROOT_ARN]})
         ),
         world.format_policy(
-            world.statement(
+            world.make_statement("Deny", NotAction=["kms:D*", "kms:?ncrypt"], NotPrincipal={"AWS": world.BOB_ARN}),
+            world.make_statement(Condition={"StringLike": {"aws:PrincipalTag/team": ["r*", "${aws:username, 'a'}"]}}),
+        ),
+        world.format_policy(
+            world.make_statement(
                 Condition={
                     "IpAddress": {"aws:SourceIp": "192.0.2.0/24"},
                     "DateLessThanIfExists": {"aws:CurrentTime": "2026-03-01T00:00:00Z"},
@@ -114,7 +116,7 @@ def check_policy(data):
     assert find_policy_principals(data.decode()) == frozenset().union(*[one.identities for one in listed])
     assert parse_policy(rename_principals_in_policy(data.decode(), lambda name: name)) == parsed
     try:
-        evaluate(world.request(), compile_policy(parsed), ())
+        evaluate(world.make_policy_request(), compile_policy(parsed), ())
     except ServiceError as error:
         if error.code != "LimitExceededException":
             raise

@@ -21,22 +21,22 @@ from keystead.services.authentication.reconciling import IdentityStoreReconciler
 from keystead.services.authentication.sharing import is_key_metadata_current
 from keystead.services.authentication.store_codec import encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
-from tests.simulators.web_tokens import key_set, signed_token
+from tests.simulators.web_tokens import make_key_set, make_signed_token
 from tests.unit.core.identities import test_merging as stores
 from tests.unit.services.authentication.joined_services import Domain
-from tests.unit.services.authentication.test_identity_requests import signed_request
+from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
 
 _RANDOMNESS = SeededRandomness(1, "fuzzed stores")
-_SERVICE = person("fuzzed service", Permission.VOUCH)
+_SERVICE = make_person("fuzzed service", Permission.VOUCH)
 _DOMAIN = Domain(_SERVICE)
 _URL = "https://issuer.example"
 _ISSUER = Issuer(
     name="issuer.example",
     url=_URL,
     audiences=("keys",),
-    keys=parse_key_set(json.dumps(key_set()).encode()),
+    keys=parse_key_set(json.dumps(make_key_set()).encode()),
     is_fetched=True,
 )
 _NON_ASCII_STRING = "a\ud83d\ude00\u00e9\u2028"
@@ -76,7 +76,7 @@ REQUEST_SEEDS = tuple(
         {"Action": "UpdateRole", "RoleName": "ci", "MaxSessionDuration": "7200", "Description": "builds"},
     )
 )
-_FORK = replace(stores.BASE, **stores.change_ada(policies=(stores.NARROWED,), boundary=stores.GUARDED))
+_FORK = replace(stores.BASE, **stores.change_ada(policies=(stores.NARROWED_POLICY,), boundary=stores.POLICY_WITH_DENY))
 STORE_SEEDS = (
     encode_store(stores.BASE),
     encode_store(replace(_FORK, history=None)),
@@ -89,7 +89,7 @@ def _start_service():
     """Return a service with an issuer and a role for it, and the files on its disk."""
     service = IdentityClients()
     service.credentials.save_new_version(replace(service.credentials.current, issuers=(_ISSUER,)))
-    service.client("iam").create_role(RoleName="ci", AssumeRolePolicyDocument=json.dumps({"Statement": _TRUST}))
+    service.make_client("iam").create_role(RoleName="ci", AssumeRolePolicyDocument=json.dumps({"Statement": _TRUST}))
     return service, service.disk.snapshot()
 
 
@@ -115,7 +115,7 @@ def _restart(disk):
 
 def _send(kind, body, now, *, is_signed):
     service = _reset_service()
-    request = signed_request(kind, body, service.root if is_signed else None, now=now)
+    request = make_signed_identity_request(kind, body, service.root if is_signed else None, now=now)
     response = asyncio.run(service.requests.handle(request, now))
     assert response.status < 500, service.reported
     if response.status == 200:
@@ -149,7 +149,7 @@ def check_signed_claims(data):
     """Check arbitrary claims, which the provider signs so that they pass signature verification."""
     now = DEFAULT_TIME_MS + 1_000 * next(_seconds)  # within every request quota
     try:
-        token = signed_token({"iss": _URL, "aud": "keys", "exp": now // 1_000 + 60, **json.loads(data)})
+        token = make_signed_token({"iss": _URL, "aud": "keys", "exp": now // 1_000 + 60, **json.loads(data)})
     except (ValueError, TypeError, RecursionError):
         return
     form = {"RoleArn": f"arn:aws:iam::{ACCOUNT}:role/ci", "RoleSessionName": "ci", "WebIdentityToken": token}

@@ -10,7 +10,7 @@ from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 from tests.simulators.signers import Signer
 
-NOW = 1_790_000_000_000
+NOW_MS = 1_790_000_000_000
 _DATE, _REGION = "20260921T141320Z", "eu-central-1"
 _ACCESS_KEY, _SECRET = "AKIAEXAMPLEEXAMPLE22", "of an example"
 _KMS_KEY = derive_signing_key(_SECRET.encode(), _DATE[:8], _REGION, "kms")
@@ -43,7 +43,7 @@ def _sign_for_kms(**more):
 def _sign_with_private_key():
     sent = {"host": "kms.example", "x-amz-date": _DATE, "x-amz-region-set": _REGION, "x-amz-target": _TARGET}
     encoded = {name: value.encode() for name, value in sent.items()}
-    authorization = _SIGNER.authorization(_ACCESS_KEY, encoded, sha256(_BODY))
+    authorization = _SIGNER.make_authorization_header(_ACCESS_KEY, encoded, sha256(_BODY))
     return _serialize(b"", {**sent, "authorization": authorization.decode()})
 
 
@@ -66,7 +66,7 @@ def check_kms(data):
 
 def _verify_kms_request(request, templates):
     try:
-        claim = verification.parse_signed_request(request, templates, NOW)
+        claim = verification.parse_signed_request(request, templates, NOW_MS)
         if claim.template.authorization.is_asymmetric:
             verification.verify_asymmetric(claim, _SIGNER.public)
         else:
@@ -80,7 +80,7 @@ def _sign_for_s3(method, path, query=b"", **headers):
     signer = s3.Signer(_ACCESS_KEY, _SECRET, _REGION)
     headers = {"host": _DOMAIN, **{name.replace("_", "-"): value for name, value in headers.items()}}
     return _serialize(
-        b"%b %b?%b" % (method, path, query), signer.sign_headers(method.decode(), path, query, headers, NOW)
+        b"%b %b?%b" % (method, path, query), signer.sign_headers(method.decode(), path, query, headers, NOW_MS)
     )
 
 
@@ -90,7 +90,7 @@ def _presign(path):
         f"X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={scope}&X-Amz-Date={_DATE}&X-Amz-Expires=60"
         "&X-Amz-SignedHeaders=host&versionId=a%20b&X-Amz-Signature="
     ).encode()
-    claims = s3.parse_s3_signature("GET", path, query + b"0" * 64, {"host": _DOMAIN}, NOW)
+    claims = s3.parse_s3_signature("GET", path, query + b"0" * 64, {"host": _DOMAIN}, NOW_MS)
     signature = _S3_KEY.compute_tag(claims.string_to_sign).hex().encode()
     return _serialize(b"GET %b?%b%b" % (path, query, signature), {"host": _DOMAIN})
 
@@ -127,7 +127,7 @@ def _parse_s3_request(data):
 def _verify_s3_request(data):
     """Return what the request does, or its error."""
     try:
-        s3.parse_s3_signature(*_split_request(data), NOW).verify(_S3_KEY)
+        s3.parse_s3_signature(*_split_request(data), NOW_MS).verify(_S3_KEY)
         request = _parse_s3_request(data)
     except ServiceError as error:
         return str(error)

@@ -4,13 +4,13 @@ from random import Random  # noqa: TID251, the seed is the test's
 
 import pytest
 
-from tests.effort import fresh_seed
+from tests.effort import use_random_seed
 from tests.fuzzing.targets import TARGETS
 
-MUTATIONS = 2_000
+MUTATION_COUNT = 2_000
 
 
-def mutated(seeds, dice):
+def mutate_seed(seeds, dice):
     """Return a seed with some bytes replaced, removed or taken from another seed."""
     data = bytearray(dice.choice(seeds))
     for _ in range(dice.randint(1, 4)):
@@ -22,14 +22,14 @@ def mutated(seeds, dice):
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_any_input_has_one_reading_or_is_refused(name):
+def test_mutated_input_is_parsed_unambiguously_or_rejected(name):
     check, seeds, _ = TARGETS[name]
     for data in seeds:
         check(data)
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         dice = Random(seed)
-        for _ in range(MUTATIONS):
-            data = mutated(seeds, dice)
+        for _ in range(MUTATION_COUNT):
+            data = mutate_seed(seeds, dice)
             try:
                 check(data)
             except Exception as error:

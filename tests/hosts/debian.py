@@ -21,7 +21,7 @@ CODENAMES = {12: "bookworm", 13: "trixie"}
 _CACHE = REPOSITORY / "build" / "hosts"
 _BASE_PACKAGES = "systemd,systemd-sysv,dbus,python3,python3-venv,curl,procps,iproute2"
 _TRUSTED_CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
-_PREPARE_SYSTEM = """
+_PREPARE_SYSTEM_SCRIPT = """
 truncate --size=0 /etc/machine-id
 systemctl mask console-getty getty-static systemd-logind apt-daily.timer apt-daily-upgrade.timer
 echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/assume-yes
@@ -53,7 +53,7 @@ def build_image(folder: Path, release: int, revision: str | None = None) -> Disk
             digest = resolve_revision(revision)
         if not stamp.exists() or stamp.read_text() != digest:
             stamp.unlink(missing_ok=True)
-            _run_with_network(disk, f"{_PREPARE_SYSTEM}\ncd {images.CHECKOUT}\n{commands}")
+            _run_with_network(disk, f"{_PREPARE_SYSTEM_SCRIPT}\ncd {images.CHECKOUT}\n{commands}")
             stamp.write_text(digest)
         subprocess.run(["cp", "--archive", disk.folder, folder], check=True)
     return Disk(folder, system=system)

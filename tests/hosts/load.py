@@ -17,7 +17,7 @@ from tests.acceptance.probes import (
 )
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.recorded_client import Worker
-from tests.effort import fresh_seed
+from tests.effort import use_random_seed
 from tests.hosts.site import Site
 from tests.simulators.history import History
 from tests.simulators.invariants import check_invariants
@@ -101,7 +101,7 @@ def run_load(site: Site, lagging: Collection[str] = ()) -> Iterator[Load]:
 
     ``lagging`` names hosts that will be cut off together with a standby, and may miss changes for a while.
     """
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         history, load, closer, stop = History(), Load(site), KeyDisabler(site), threading.Event()
         workers = [Worker(site, history, number, seed, _REQUEST_INTERVAL_SECONDS) for number in range(_WORKER_COUNT)]
         clients = (*workers, closer, *load.users)
@@ -115,8 +115,8 @@ def run_load(site: Site, lagging: Collection[str] = ()) -> Iterator[Load]:
             one.result()
         history.closing = time.monotonic()
         for worker in workers:
-            worker.read_again()
+            worker.decrypt_acknowledged_ciphertexts()
         check_invariants(history, staleness=_MAX_STANDBY_READ_SECONDS if lagging else MAX_STALENESS_SECONDS).require(
             "I1", "I3", "I8", "I9"
         )
-        closer.require_closed(lagging)
+        closer.assert_keys_are_disabled(lagging)

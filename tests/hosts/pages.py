@@ -6,9 +6,9 @@ import textwrap
 from tests.acceptance.service import REPOSITORY
 
 _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
-_FENCED = re.compile(r"^```(\w*)\n(.*?)^```\n", re.MULTILINE | re.DOTALL)
-_INDENTED = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")
-_CONTINUED = re.compile(r" *\\\n *")
+_FENCED_BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n", re.MULTILINE | re.DOTALL)
+_INDENTED_BLOCK = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")
+_LINE_CONTINUATION = re.compile(r" *\\\n *")
 
 
 def read_section(page: str, heading: str) -> str:
@@ -24,17 +24,17 @@ BACKUP_COMMAND = re.findall("as root: `(.*?)`", read_section("back-up-and-restor
 
 def read_blocks(page: str, heading: str) -> list[str]:
     """Return the indented blocks of a section."""
-    return list(map(textwrap.dedent, _INDENTED.findall(_FENCED.sub("", read_section(page, heading)))))
+    return list(map(textwrap.dedent, _INDENTED_BLOCK.findall(_FENCED_BLOCK.sub("", read_section(page, heading)))))
 
 
 def read_commands(page: str, heading: str) -> list[str]:
     """Return the commands in the indented blocks of a section, each on one line."""
-    return [line for block in read_blocks(page, heading) for line in _CONTINUED.sub(" ", block).splitlines()]
+    return [line for block in read_blocks(page, heading) for line in _LINE_CONTINUATION.sub(" ", block).splitlines()]
 
 
 def read_listings(page: str, heading: str, language: str) -> list[str]:
     """Return the fenced code blocks of a section that have a given language."""
-    return [text for named, text in _FENCED.findall(read_section(page, heading)) if named == language]
+    return [text for named, text in _FENCED_BLOCK.findall(read_section(page, heading)) if named == language]
 
 
 def find_inline_code(page: str, heading: str, beginning: str) -> str:

@@ -63,7 +63,7 @@ class Site:
         self.certificate, self.certificate_key = create_localhost_certificate(folder, DNSName(f"db.{DNS_SUFFIX}"))
         """Those of the database."""
         self._trusted = folder / "trusted.pem"
-        stack.enter_context(self.network.join("clients", CLIENT_ADDRESS).entered())
+        stack.enter_context(self.network.add_host("clients", CLIENT_ADDRESS).enter())
         stack.enter_context(patch("socket.getaddrinfo", self._look_up))
 
     def _look_up(self, name: str, port: int, *_: object, **__: object) -> list[tuple[Any, ...]]:
@@ -78,7 +78,7 @@ class Site:
         number = next(self._numbers)
         address, folder, base = f"10.77.0.{number}", self._folder / str(number), image or self._image
         disk = Disk(folder, base) if self._disk_bytes is None else Ext4Disk(folder, base, self._disk_bytes)
-        machine = self.machines[name] = Machine(name, address, disk, self.network.join(name, address))
+        machine = self.machines[name] = Machine(name, address, disk, self.network.add_host(name, address))
         self._stack.callback(self._power_off, machine)
         machine.boot()
         machine.write("password", f"{PASSWORD}\n", 0o600)

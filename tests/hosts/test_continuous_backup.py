@@ -15,21 +15,23 @@ from tests.hosts import images, pages
 from tests.hosts.machines import Machine
 from tests.hosts.one_host import PUBLIC_LISTEN_OPTIONS, set_up_host
 from tests.hosts.site import CLIENT_ADDRESS, Ciphertext, Site
-from tests.hosts.test_one_host import replaced
+from tests.hosts.test_one_host import replace_lost_host
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 PAGE = "continuous-backup.md"
-DATA = "--data /var/lib/keystead"
+DATA_OPTION = "--data /var/lib/keystead"
 
 
 def read_report(host: Machine) -> dict:
     """Return what ``status`` says of the continuous backup; nothing while the host is starting."""
-    return json.loads(host.try_run(f"keystead status --json {DATA}").stdout or "{}").get("continuous_backup") or {}
+    return (
+        json.loads(host.try_run(f"keystead status --json {DATA_OPTION}").stdout or "{}").get("continuous_backup") or {}
+    )
 
 
-def wait_for_user(host: Machine, user: str, target: str) -> None:
+def create_user_and_wait_for_backup(host: Machine, user: str, target: str) -> None:
     """Create a user, and return once a restore has it and all keys."""
-    host.run(f"runuser -u keystead-authentication -- keystead principal put user/{user} {DATA}")
+    host.run(f"runuser -u keystead-authentication -- keystead principal put user/{user} {DATA_OPTION}")
     check = f"rm -rf drill && keystead restore keystead.backup --changes-from {target} --data drill"
     wait_until(lambda: user in host.run(f"{check} && keystead principal list --data drill"))
 
@@ -42,7 +44,7 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
     host.boot()
     site.wait_until_served()
     later = Ciphertext(site)
-    wait_for_user(host, "alice", "/mnt/backup")
+    create_user_and_wait_for_backup(host, "alice", "/mnt/backup")
     wait_until(lambda: read_report(host).get("failing") is False and not read_report(host)["needs_full_backup"])
     copies = "/run/keystead/register-copies/authentication"
     assert host.run(f"ls {copies}").split() == ["credentials.sealed"]
@@ -50,17 +52,17 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
 
     host.run("systemctl stop keystead-register-copy-authentication")
     wait_until(lambda: read_report(host).get("failing"))
-    host.run(f"keystead backup continuous --off {DATA}")
+    host.run(f"keystead backup continuous --off {DATA_OPTION}")
     assert not host.run("find /etc/systemd/system -name '*register-copy*' -o -name 'continuous-backup*'")
 
-    host = replaced(site, host, "keystead.backup", "/mnt/backup")
+    host = replace_lost_host(site, host, "keystead.backup", "/mnt/backup")
     host.run("mkdir -p /mnt && mv mnt/backup /mnt/")
     restoring, starting = pages.read_commands(PAGE, "Restore")
     site.type_command(host, restoring)
     site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
     site.add_serving_host(host)
     later.require_decrypted()
-    assert "alice" in host.run(f"runuser -u keystead-authentication -- keystead principal list {DATA}")
+    assert "alice" in host.run(f"runuser -u keystead-authentication -- keystead principal list {DATA_OPTION}")
 
 
 def test_the_coordinator_reaches_a_bucket_from_its_sandbox(site: Site, tmp_path: Path) -> None:
@@ -78,6 +80,6 @@ def test_the_coordinator_reaches_a_bucket_from_its_sandbox(site: Site, tmp_path:
             boto3.client("s3", "us-east-1", endpoint_url=endpoint, config=Config(proxies={}), **credentials)
         ) as s3:
             retry_until_success(lambda: s3.create_bucket(Bucket="backups"))
-        site.type_command(host, f"{pages.read_commands(PAGE, 'To an S3 bucket')[0]} {DATA}")
+        site.type_command(host, f"{pages.read_commands(PAGE, 'To an S3 bucket')[0]} {DATA_OPTION}")
         site.type_command(host, pages.BACKUP_COMMAND)
-        wait_for_user(host, "alice", "s3://backups/keystead --s3-settings s3.toml")
+        create_user_and_wait_for_backup(host, "alice", "s3://backups/keystead --s3-settings s3.toml")

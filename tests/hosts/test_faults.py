@@ -24,10 +24,10 @@ MIN_FAULT_SECONDS = 15.0
 """Seconds for which a fault lasts at least: the database and the links have given up on a host by then."""
 DATABASE_OUTAGE_SECONDS = 45.0
 """The same without a database. Clients that change keys try for a minute."""
-CLOCK = "/etc/systemd/system/keystead-.service.d/clock.conf"
+CLOCK_DROP_IN_PATH = "/etc/systemd/system/keystead-.service.d/clock.conf"
 
 
-def leading(site: Site) -> Machine:
+def find_leader_host(site: Site) -> Machine:
     """Return the host whose coordinator leads."""
     leads = 'keystead_coordinator_leads{process="coordinator"} 1'
     return wait_until(
@@ -36,9 +36,9 @@ def leading(site: Site) -> Machine:
 
 
 @contextmanager
-def power_lost(site: Site, name: str = "") -> Iterator[None]:
+def simulate_power_loss(site: Site, name: str = "") -> Iterator[None]:
     """Without a name, that of the leading host."""
-    host = site.hosts[name] if name else leading(site)
+    host = site.hosts[name] if name else find_leader_host(site)
     site.network.unplug(host.name)
     host.lose_power()
     yield
@@ -51,53 +51,53 @@ def cut_from_other_hosts(site: Site, *chains: str) -> Iterator[None]:
     host = site.hosts["host-b"]
     host.network.drop(*chains, peers=[one.address for one in site.hosts.values() if one is not host])
     yield
-    host.network.drop_nothing()
+    host.network.stop_dropping()
 
 
 @contextmanager
-def unplugged(site: Site, name: str) -> Iterator[None]:
+def unplug_machine(site: Site, name: str) -> Iterator[None]:
     site.network.unplug(name)
     yield
     site.network.plug(name)
 
 
 @contextmanager
-def slow_network(site: Site) -> Iterator[None]:
+def simulate_slow_network(site: Site) -> Iterator[None]:
     """Between two hosts, or a host and the database, a frame takes 50 ms, and one of a hundred is lost."""
     with ExitStack() as stack:
         for name in site.machines.keys() - {BALANCER}:
-            stack.enter_context(site.network.delayed(name, 0.05, loss=0.005))
+            stack.enter_context(site.network.add_latency(name, 0.05, loss=0.005))
         yield
 
 
 @contextmanager
-def wrong_clock(site: Site, seconds: int) -> Iterator[None]:
+def simulate_clock_skew(site: Site, seconds: int) -> Iterator[None]:
     host, library = site.hosts["host-c"], next(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
     faked = f"LD_PRELOAD={library} FAKETIME={seconds:+} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DONT_RESET=1"
-    host.write(CLOCK, f"[Service]\nEnvironment={faked}\n")
+    host.write(CLOCK_DROP_IN_PATH, f"[Service]\nEnvironment={faked}\n")
     host.run("systemctl daemon-reload && systemctl restart keystead.target")
     told = rf"that of host-c is \d{{3}} s {'ahead' if seconds > 0 else 'behind'}"
     wait_until(lambda: re.search(told, site.hosts["host-a"].try_run("keystead status").stdout))
     yield
-    host.run(f"rm {CLOCK} && systemctl daemon-reload && systemctl restart keystead.target")
+    host.run(f"rm {CLOCK_DROP_IN_PATH} && systemctl daemon-reload && systemctl restart keystead.target")
 
 
 Fault = Callable[[Site], AbstractContextManager[None]]
 """Lets a part fail, and repairs it after the block."""
 FAULTS: dict[str, Fault] = {
-    "a host loses power": partial(power_lost, name="host-b"),
-    "the leading host loses power": power_lost,
+    "a host loses power": partial(simulate_power_loss, name="host-b"),
+    "the leading host loses power": simulate_power_loss,
     "a host is cut from the others": lambda site: cut_from_other_hosts(site, "INPUT", "OUTPUT"),
     "a host cannot send to the others": lambda site: cut_from_other_hosts(site, "OUTPUT"),
-    "a host is cut from everything": partial(unplugged, name="host-b"),
-    "the network is slow": slow_network,
-    "a clock is ten minutes ahead": partial(wrong_clock, seconds=600),
-    "a clock is ten minutes behind": partial(wrong_clock, seconds=-600),
+    "a host is cut from everything": partial(unplug_machine, name="host-b"),
+    "the network is slow": simulate_slow_network,
+    "a clock is ten minutes ahead": partial(simulate_clock_skew, seconds=600),
+    "a clock is ten minutes behind": partial(simulate_clock_skew, seconds=-600),
 }
 
 
 @pytest.mark.parametrize("has_own_database", [False, True], ids=["one database server", "own database"])
-def test_clients_lose_nothing_by_any_fault(site: Site, *, has_own_database: bool) -> None:
+def test_clients_lose_nothing_under_any_fault(site: Site, *, has_own_database: bool) -> None:
     hosts = (own_database if has_own_database else joining).set_up_three_hosts(site)
 
     def wait_until_whole() -> None:
@@ -122,14 +122,14 @@ def test_clients_lose_nothing_by_any_fault(site: Site, *, has_own_database: bool
             site.configure_load_balancer()
 
 
-def test_clients_lose_nothing_while_the_only_database_server_is_away(site: Site) -> None:
+def test_clients_lose_nothing_while_the_only_database_server_is_unavailable(site: Site) -> None:
     joining.set_up_three_hosts(site)
     with run_load(site) as load:
         for name, host in site.hosts.items():  # one of them has clients
             with load.report_errors(f"{name} does not reach the only database server"):
                 host.network.drop("INPUT", "OUTPUT", peers=[site.machines["db"].address])
                 threading.Event().wait(MIN_FAULT_SECONDS)
-            host.network.drop_nothing()
+            host.network.stop_dropping()
             site.wait_until_served()
         with load.report_errors("the only database server is killed, and started after 5 s"):
             site.machines["db"].run("systemctl kill --signal=KILL 'postgresql@*'")
@@ -137,6 +137,6 @@ def test_clients_lose_nothing_while_the_only_database_server_is_away(site: Site)
             site.machines["db"].run("systemctl restart --all 'postgresql@*'")
         with (
             load.report_errors(f"the only database server is unreachable for {DATABASE_OUTAGE_SECONDS:.0f} s"),
-            unplugged(site, "db"),
+            unplug_machine(site, "db"),
         ):
             threading.Event().wait(DATABASE_OUTAGE_SECONDS)

@@ -41,15 +41,15 @@ from tests.simulators.identity_provider import IdentityProvider
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
-STORE = f"http://{CLIENT_ADDRESS}:{object_store.PORT}"
-ACCESS = f"{object_store.ACCESS_KEY}\n{object_store.SECRET}\n"
+OBJECT_STORE_URL = f"http://{CLIENT_ADDRESS}:{object_store.PORT}"
+OBJECT_STORE_CREDENTIALS = f"{object_store.ACCESS_KEY}\n{object_store.SECRET}\n"
 STORAGE_PORT = 7680
-OWN_DATABASE = " --own-database --name host-a --address host-a.example:7601"
-RENEWAL = ("tls.md", "Renew the certificate")
+BUILTIN_DATABASE_OPTIONS = " --own-database --name host-a --address host-a.example:7601"
+RENEWAL_DOCS_SECTION = ("tls.md", "Renew the certificate")
 
 
 @pytest.fixture
-def stored(site: Site, tmp_path: Path) -> Iterator[Site]:
+def site_with_object_store(site: Site, tmp_path: Path) -> Iterator[Site]:
     """Return a site that has an object store."""
     with object_store.running_object_store(tmp_path / "store", CLIENT_ADDRESS):
         yield site
@@ -65,28 +65,30 @@ def require_objects_outlast_a_power_cut(site: Site, host: Machine) -> None:
     assert "next:" not in wait_for_status(host, "keys can be used")
 
 
-def test_a_host_is_founded_with_a_storage_service(stored: Site) -> None:
-    host = stored.create_machine("host-a")
-    host.write("access-key", ACCESS, 0o600)
+def test_a_host_is_set_up_with_a_storage_service(site_with_object_store: Site) -> None:
+    host = site_with_object_store.create_machine("host-a")
+    host.write("access-key", OBJECT_STORE_CREDENTIALS, 0o600)
     installing, founding, *_ = pages.read_commands("store-objects.md", "Under systemd")
-    stored.type_command(host, f"cd {images.CHECKOUT} && {installing}")
-    stored.type_command(host, substitute(founding, {"https://s3.example": STORE}) + PUBLIC_LISTEN_OPTIONS)
-    stored.add_serving_host(host)
-    require_objects_outlast_a_power_cut(stored, host)
+    site_with_object_store.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    site_with_object_store.type_command(
+        host, substitute(founding, {"https://s3.example": OBJECT_STORE_URL}) + PUBLIC_LISTEN_OPTIONS
+    )
+    site_with_object_store.add_serving_host(host)
+    require_objects_outlast_a_power_cut(site_with_object_store, host)
 
 
-@pytest.mark.parametrize("database", ["", OWN_DATABASE], ids=["sqlite", "own database"])
-def test_a_host_gets_a_storage_service_later(stored: Site, database: str) -> None:
-    host = set_up_host(stored, database)
-    host.write("access-key", ACCESS, 0o600)
+@pytest.mark.parametrize("database", ["", BUILTIN_DATABASE_OPTIONS], ids=["sqlite", "own database"])
+def test_a_host_gets_a_storage_service_later(site_with_object_store: Site, database: str) -> None:
+    host = set_up_host(site_with_object_store, database)
+    host.write("access-key", OBJECT_STORE_CREDENTIALS, 0o600)
     installing, _, adding = pages.read_commands("store-objects.md", "Under systemd")
-    stored.type_command(host, f"cd {images.CHECKOUT} && {installing}")
-    approve(stored, host, substitute(adding, {"https://s3.example": STORE}), OPERATOR_KEYS)
-    require_objects_outlast_a_power_cut(stored, host)
+    site_with_object_store.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    approve(site_with_object_store, host, substitute(adding, {"https://s3.example": OBJECT_STORE_URL}), OPERATOR_KEYS)
+    require_objects_outlast_a_power_cut(site_with_object_store, host)
 
 
 def test_a_host_with_its_own_database_gets_a_kmip_service_later(site: Site, tmp_path: Path) -> None:
-    host = set_up_host(site, OWN_DATABASE)
+    host = set_up_host(site, BUILTIN_DATABASE_OPTIONS)
     assert not host.run("find /etc/keystead /var/lib/keystead /run/keystead -name '*kmip*'")
     adding_service, adding_client = pages.read_commands("kmip.md", "Under systemd")
     approve(site, host, f"{adding_service} --kmip-tls-name host-a.example", OPERATOR_KEYS)
@@ -103,7 +105,7 @@ def test_a_host_with_its_own_database_gets_a_kmip_service_later(site: Site, tmp_
     wait_until(lambda: "kmip" not in wait_for_status(host, "keys can be used"))
 
 
-def test_a_host_is_founded_with_hsms_and_gets_another_one(site: Site) -> None:
+def test_a_host_is_set_up_with_hsms_and_gets_another_one(site: Site) -> None:
     host = site.create_machine("host-a")
     prepare_hsm(site, host, "keystead")
     for name in ("first.toml", "second.toml"):
@@ -132,7 +134,7 @@ def test_a_host_is_founded_with_hsms_and_gets_another_one(site: Site) -> None:
     old.require_decrypted()
 
 
-def test_a_module_has_its_root_secret_in_the_memory_of_others(site: Site) -> None:
+def test_a_module_stores_its_root_secret_in_the_memory_of_other_modules(site: Site) -> None:
     host = set_up_host(site)
     old = Ciphertext(site)
     page = ("keep-root-secrets-in-memory.md", "With systemd or another service manager")
@@ -153,7 +155,7 @@ def add_key_store_service(site: Site, host: Machine) -> None:
     site.type_section(host, KEY_STORE_PAGE, "Under systemd")
 
 
-def ciphertext_in_hsm(site: Site) -> Ciphertext:
+def make_hsm_ciphertext(site: Site) -> Ciphertext:
     """Return one under a key in a new key store."""
     store = create_connected_key_store(site.create_client(next(iter(site.hosts))))
     return Ciphertext(site, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
@@ -162,7 +164,7 @@ def ciphertext_in_hsm(site: Site) -> Ciphertext:
 def test_a_host_gets_a_key_store_service(site: Site) -> None:
     host = set_up_host(site)
     add_key_store_service(site, host)
-    old = ciphertext_in_hsm(site)
+    old = make_hsm_ciphertext(site)
     host.lose_power()
     host.boot()
     old.require_decrypted()
@@ -188,7 +190,7 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
             f'register = "{site.format_database_url("keystead_key_stores")}&passfile={passwords}"',
         )
         host.run("systemctl restart keystead.target")
-    old = ciphertext_in_hsm(site)
+    old = make_hsm_ciphertext(site)
     lost, left = hosts if first.run(f"find {TOKEN_DIRECTORY} -name '*.object' ! -name token.object") else hosts[::-1]
     left.run(
         f"rm -r {TOKEN_DIRECTORY}/* && tar --extract --absolute-names --directory /", lost.read_archive(TOKEN_DIRECTORY)
@@ -218,7 +220,7 @@ def test_a_host_gets_an_event_reader_later(site: Site, tmp_path: Path, monkeypat
 def test_a_host_gets_a_fetcher_later(site: Site, tmp_path: Path) -> None:
     host = set_up_host(site)
     certificate = create_localhost_certificate(tmp_path)
-    with host.network.entered():
+    with host.network.enter():
         provider = IdentityProvider(certificate)
     with closing(provider):
         name = provider.url.removeprefix("https://")
@@ -232,9 +234,9 @@ def test_a_host_gets_a_fetcher_later(site: Site, tmp_path: Path) -> None:
         wait_until(lambda: json.loads(host.run(f"{principal} issuer list --json"))[0]["keys"])
 
 
-def test_a_webhook_is_told_of_a_change_that_waits(site: Site) -> None:
+def test_a_webhook_is_notified_of_a_pending_change(site: Site) -> None:
     host = set_up_host(site)
-    with host.network.entered():
+    with host.network.enter():
         receiver = socket.create_server(("127.0.0.1", 0))
     with receiver:
         (line,) = pages.read_commands("health-and-metrics.md", "Webhooks")
@@ -251,17 +253,17 @@ def test_a_webhook_is_told_of_a_change_that_waits(site: Site) -> None:
             assert notice.recv(1 << 16).startswith(b"POST /keystead ")
 
 
-def test_a_certificate_is_renewed_and_others_are_told_when_it_ends(site: Site, tmp_path: Path) -> None:
+def test_a_certificate_is_renewed_and_other_hosts_report_its_expiry(site: Site, tmp_path: Path) -> None:
     site.start_database()
     first, second = (site.create_machine(name) for name in joining.HOST_NAMES[:2])
     joining.create_domain(site, first)
     joining.join(site, second, first, joining.invite(site, first))
     old, running = Ciphertext(site), second.run("pgrep keystead")
     certificate, key = create_localhost_certificate(tmp_path, DNSName("keys.example"), ends=time.time() + 3 * 86_400)
-    second.run(f"cat > {pages.find_inline_code(*RENEWAL, '/etc')}", certificate.read_bytes())
+    second.run(f"cat > {pages.find_inline_code(*RENEWAL_DOCS_SECTION, '/etc')}", certificate.read_bytes())
     wait_until(lambda: "certificate_not_followed" in second.run("journalctl -u keystead-cryptography"))
     old.require_decrypted()
-    second.run(f"cat > {pages.find_inline_code(*RENEWAL, '/var/lib')}", key.read_bytes())
+    second.run(f"cat > {pages.find_inline_code(*RENEWAL_DOCS_SECTION, '/var/lib')}", key.read_bytes())
     wait_for_status(second, "the certificate of this host ends in 3 days")
     wait_for_status(first, "the certificate of host-b ends in 3 days")
     site.add_serving_host(second)

@@ -15,7 +15,7 @@ from tests.hosts.site import BALANCER, Ciphertext, Site
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
 
-def test_three_hosts_are_set_up_by_their_page_and_survive_a_power_cut(site: Site) -> None:
+def test_three_hosts_are_set_up_as_documented_and_survive_a_power_cut(site: Site) -> None:
     """``-s`` shows how long that took."""
     begun = time.monotonic()
     hosts = joining.set_up_three_hosts(site)
@@ -167,7 +167,7 @@ def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site, *, re
     wait_for_status(host, "keys can be used")
 
 
-def test_a_link_is_joined_by_hand(site: Site) -> None:
+def test_a_link_can_be_connected_manually(site: Site) -> None:
     site.start_database()
     first, third = site.create_machine("host-a"), site.create_machine("host-c")
     joining.create_domain(site, first)
@@ -188,7 +188,7 @@ def test_a_link_is_joined_by_hand(site: Site) -> None:
 
 
 @pytest.mark.parametrize("backed_up", ["host-a", "host-b"])
-def test_all_is_lost_and_restored_from_the_backup_of_one_host(site: Site, backed_up: str) -> None:
+def test_a_lost_installation_is_restored_from_the_backup_of_one_host(site: Site, backed_up: str) -> None:
     first, *_ = joining.set_up_three_hosts(site)
     old = Ciphertext(site)
     site.type_command(site.hosts[backed_up], pages.BACKUP_COMMAND)

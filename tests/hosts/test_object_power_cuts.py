@@ -22,7 +22,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from tests.acceptance.service import Service, running_keystead
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +31,7 @@ FS_IOC_SHUTDOWN = 0x8004587D
 SHUTDOWN_WITHOUT_LOG_FLUSH = 2
 DISK_BYTES = 2 * 1024**3
 PART_BYTES = 5 * 1024**2
-SIZES = (0, 100, 4_000, 70_000, 300_000)
+OBJECT_SIZES_BYTES = (0, 100, 4_000, 70_000, 300_000)
 KEYS_PER_WRITER = 4
 WRITE_TIMEOUT_SECONDS = 300
 
@@ -47,7 +47,7 @@ class Disk:
         folder.mkdir(mode=0o700)
 
     @contextmanager
-    def mounted(self) -> Iterator[None]:
+    def mount(self) -> Iterator[None]:
         """Mount the image, which replays its journal."""
         # A mount namespace made meanwhile, as for a test host, keeps the dead file system of the old image alive.
         copy = self._image.with_suffix(".copy")
@@ -109,7 +109,9 @@ class Writer:
             allowed.append((allowed[0][0], tags))
             client.put_object_tagging(**name, Tagging={"TagSet": tags})
         else:
-            content = self._random.randbytes(PART_BYTES + 1 if kind == "upload" else self._random.choice(SIZES))
+            content = self._random.randbytes(
+                PART_BYTES + 1 if kind == "upload" else self._random.choice(OBJECT_SIZES_BYTES)
+            )
             allowed.append((content, []))
             response = upload(client, name, content) if kind == "upload" else client.put_object(**name, Body=content)
             if self._versioned:
@@ -150,7 +152,11 @@ def read_state(client: Any, name: dict[str, str]) -> Any:
 
 def cut_power_under_load(service: Service, disk: Disk, writers: list[Writer], changes: int) -> None:
     """Cut the power while all writers are at work, after this many acknowledged changes."""
-    client, acknowledged, cut = service.s3(retries={"total_max_attempts": 1}), threading.Semaphore(0), threading.Event()
+    client, acknowledged, cut = (
+        service.create_s3_client(retries={"total_max_attempts": 1}),
+        threading.Semaphore(0),
+        threading.Event(),
+    )
     family = psutil.Process(service.process.pid).children(recursive=True)
     with ThreadPoolExecutor(len(writers)) as threads:
         tasks = [threads.submit(writer.write_until_failure, client, acknowledged, cut) for writer in writers]
@@ -159,7 +165,7 @@ def cut_power_under_load(service: Service, disk: Disk, writers: list[Writer], ch
         finally:
             cut.set()
             disk.lose_power()
-            service.end()
+            service.kill_all()
     assert psutil.wait_procs(family, timeout=30)[1] == []
     for task in tasks:
         task.result()
@@ -172,15 +178,15 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
     with running_keystead(data):
         pass  # the folder of the object store can only be added to an existing data directory
     disk = Disk(tmp_path / "image", data / OBJECT_STORE_DIRECTORY)
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         random = Random(seed)
         writers = [Writer(f"bucket-{number}", seed + number, versioned=number % 2 == 1) for number in range(4)]
         for cut in range(choose_repetitions(3, 12)):
-            with disk.mounted(), running_keystead(data, *OPTIONS) as service:
+            with disk.mount(), running_keystead(data, *OPTIONS) as service:
                 for writer in writers:
-                    (writer.verify if cut else writer.create_bucket)(service.s3())
+                    (writer.verify if cut else writer.create_bucket)(service.create_s3_client())
                 cut_power_under_load(service, disk, writers, random.randint(20, 80))
-        with disk.mounted(), running_keystead(data, *OPTIONS) as service:
+        with disk.mount(), running_keystead(data, *OPTIONS) as service:
             for writer in writers:
-                writer.verify(service.s3())
+                writer.verify(service.create_s3_client())
     assert "bytes expected" not in (data / "logs" / "object-store.log").read_text(), "a volume became read-only"

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.acceptance.probes import wait_until
-from tests.acceptance.test_documents import steps
+from tests.acceptance.test_documents import read_transcript_steps
 from tests.hosts import pages
 from tests.hosts.joining import approve, find_printed_command, wait_for_status
 from tests.hosts.machines import Machine
@@ -16,7 +16,7 @@ from tests.hosts.site import Ciphertext, Site
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
 
-def replaced(site: Site, lost: Machine, *files: str) -> Machine:
+def replace_lost_host(site: Site, lost: Machine, *files: str) -> Machine:
     """Return a new machine in the place of a host, with the files that were kept of it."""
     kept = lost.read_archive(*files)
     del site.hosts[lost.name]
@@ -25,7 +25,7 @@ def replaced(site: Site, lost: Machine, *files: str) -> Machine:
     return host
 
 
-def test_a_host_grows_and_is_restored(site: Site) -> None:
+def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
     host = set_up_host(site)
     old = Ciphertext(site)
     site.type_section(host, "systemd.md", "Cores")
@@ -36,7 +36,7 @@ def test_a_host_grows_and_is_restored(site: Site) -> None:
     wait_for_status(host, "3, 3 of them live")
     site.type_command(host, pages.BACKUP_COMMAND)
 
-    host = replaced(site, host, "keystead.backup")
+    host = replace_lost_host(site, host, "keystead.backup")
     restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
     assert find_printed_command(site.type_command(host, restoring), "keystead init") == substitute(
         starting, {"operator_key": "FILE"}
@@ -58,11 +58,11 @@ def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: 
     old = Ciphertext(site)
     changes = {".venv/bin/": "", "keystead-data/operator/": "", "restored/operator/": ""}
     changes["--data restored"] = "--data /var/lib/keystead/incoming"
-    typed = "\n".join(command for command, _ in steps("docs/how-to/disaster-recovery.md"))
+    typed = "\n".join(command for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"))
     preparing, _, recovering = substitute(typed, changes).partition("keystead restore")
     site.type_command(host, preparing)
 
-    host = replaced(site, host, "keystead.backup", "medium", "passphrase", "operator_key")
+    host = replace_lost_host(site, host, "keystead.backup", "medium", "passphrase", "operator_key")
     starting = find_printed_command(
         site.type_command(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init"
     )

@@ -26,15 +26,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PARTITION_ROUNDS = 3
 """With Patroni 3.0, about every second one lost keys."""
-DATA = "--data /var/lib/keystead"
+DATA_OPTION = "--data /var/lib/keystead"
 SERVER_CREDENTIALS = (f"{STATE_DIRECTORY}/server.pem", f"{STATE_DIRECTORY}/server.key")
 FRONT_END_CREDENTIALS = (f"{PUBLIC_DIRECTORY}/users/cryptography.pem",) * 2
-SHARED = ("/var/lib/keystead/cryptography/database.pem",) * 2
+SHARED_CREDENTIALS = ("/var/lib/keystead/cryptography/database.pem",) * 2
 """Certificate and key."""
 
 
 @contextmanager
-def watching(site: Site, load: Load, event: str) -> Iterator[None]:
+def report_client_impact(site: Site, load: Load, event: str) -> Iterator[None]:
     """Print what clients saw within the block, and until keys have been changed again."""
     client = site.create_client(retries=SINGLE_ATTEMPT_RETRIES, connect_timeout=2, read_timeout=10)
     key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
@@ -57,13 +57,13 @@ def watching(site: Site, load: Load, event: str) -> Iterator[None]:
     print(f"  no change for {pause:.1f} s", flush=True)  # noqa: T201 - a figure to read with -s
 
 
-def lose(site: Site, host: Machine) -> None:
+def take_host_down(site: Site, host: Machine) -> None:
     """Let a host vanish."""
     site.network.unplug(host.name)
     host.lose_power()
 
 
-def bring_back(site: Site, host: Machine) -> None:
+def bring_host_back(site: Site, host: Machine) -> None:
     """Undo ``lose``."""
     site.network.plug(host.name)
     host.boot()
@@ -75,26 +75,26 @@ def test_clients_lose_nothing_when_servers_fail(site: Site) -> None:
     print(f"set up with {len(site.typed)} commands in {time.monotonic() - began:.0f} s", flush=True)  # noqa: T201
     with run_load(site) as load:
         primary = wait_for_healthy_cluster(site)["primary"]
-        with watching(site, load, "PostgreSQL is killed on the primary's host"):
+        with report_client_impact(site, load, "PostgreSQL is killed on the primary's host"):
             primary.run(f"kill -KILL $(head -n 1 {STATE_DIRECTORY}/postgresql/postmaster.pid)")
         for standing in ("primary", "synchronous"):
             host = wait_for_healthy_cluster(site)[standing]
-            with watching(site, load, f"the host of the {standing} server is lost"):
-                lose(site, host)
-            with watching(site, load, "  it is back"):
-                bring_back(site, host)
+            with report_client_impact(site, load, f"the host of the {standing} server is lost"):
+                take_host_down(site, host)
+            with report_client_impact(site, load, "  it is back"):
+                bring_host_back(site, host)
                 site.wait_until_served()
                 wait_for_healthy_cluster(site)
         chosen = wait_for_healthy_cluster(site)["synchronous"]
         (handing_over,) = pages.read_commands(PAGE, "Hand over before maintenance")
-        with watching(site, load, "the primary hands over"):
+        with report_client_impact(site, load, "the primary hands over"):
             site.type_command(chosen, pages.substitute(handing_over, {"host-b": chosen.name}))
         assert wait_for_healthy_cluster(site)["primary"] is chosen
-        with watching(site, load, "the primary's host stops its units, and starts them again"):
+        with report_client_impact(site, load, "the primary's host stops its units, and starts them again"):
             chosen.run("systemctl restart keystead.target")
             site.wait_until_served()
         primary = wait_for_healthy_cluster(site)["primary"]
-        with watching(site, load, "the primary's host is upgraded"):
+        with report_client_impact(site, load, "the primary's host is upgraded"):
             site.type_command(primary, "keystead upgrade host")
         assert wait_for_healthy_cluster(site)["primary"] is primary
 
@@ -120,7 +120,7 @@ def test_a_primary_that_was_cut_off_comes_back_as_a_standby_and_keeps_its_data(s
         client = site.create_client(successor.name, retries=SINGLE_ATTEMPT_RETRIES)
         wait_until(lambda client=client: get_outcome(client.create_key) == "served")
         key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
-        cut.network.drop_nothing()
+        cut.network.stop_dropping()
         wait_until(lambda cut=cut, copies=copies: len(list_former_data(cut)) > copies)
         assert wait_for_healthy_cluster(site)["primary"] is successor
         assert retry_until_success(lambda cut=cut, key=key: site.create_client(cut.name).describe_key(KeyId=key))
@@ -147,7 +147,7 @@ def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site
         lambda: get_outcome(site.create_client(standby.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )
     primary.run(f"kill -CONT {etcd}")
-    primary.network.drop_nothing()
+    primary.network.stop_dropping()
     servers = wait_for_healthy_cluster(site)
     assert "standby_taking_over" in servers["primary"].run("journalctl --unit keystead-database")
     ciphertexts.append(Ciphertext(site))
@@ -160,13 +160,13 @@ def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site
     site.type_command(lost, pages.substitute(handing_over, {"host-b": lost.name}))
     wait_until(lambda: query(lost, "SELECT pg_is_in_recovery()") == "f")
     copies = len(list_former_data(lost))
-    lose(site, lost)
+    take_host_down(site, lost)
     wait_until(
         lambda: get_outcome(site.create_client(standby.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )
     wait_until(lambda: read_patroni_status(standby).get("timeline", 0) > timeline + TIMELINES_SKIPPED_ON_PROMOTION)
-    lost.network.drop_nothing()
-    bring_back(site, lost)
+    lost.network.stop_dropping()
+    bring_host_back(site, lost)
     wait_until(lambda: len(list_former_data(lost)) > copies)
     wait_for_healthy_cluster(site)
     for ciphertext in (*ciphertexts, Ciphertext(site)):
@@ -210,12 +210,12 @@ def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk
             host.network.run("iptables", "-w", "-A", "OUTPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
         joining.wait_for_status(primary, "no synchronous standby")
         for host in standbys:
-            host.network.drop_nothing()
+            host.network.stop_dropping()
 
         # Without a majority, the etcd of the last host names the former primary for ever.
         servers = wait_for_healthy_cluster(site)
-        lose(site, servers["primary"])
-        lose(site, servers["standby"])
+        take_host_down(site, servers["primary"])
+        take_host_down(site, servers["standby"])
         assert "primary on" not in joining.wait_for_status(servers["synchronous"], "no primary that this host reaches")
 
 
@@ -224,19 +224,19 @@ def list_former_data(host: Machine) -> list[str]:
     return host.run(f"ls {STATE_DIRECTORY}/former-data 2>/dev/null || true").split()
 
 
-def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
+def test_only_hosts_of_the_domain_can_access_the_database(site: Site) -> None:
     first, second, third = own_database.set_up_three_hosts(site)
     key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
     sealed = site.create_client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
     assert b"PRIVATE" not in first.read("invitation.json") + first.read("application.json")
-    assert admitted(third, first, SERVER_CREDENTIALS) == {"etcd", "Patroni", "postgres"}
+    assert list_successful_logins(third, first, SERVER_CREDENTIALS) == {"etcd", "Patroni", "postgres"}
     own_database.wait_for_service_users(site)
-    assert admitted(third, first, FRONT_END_CREDENTIALS) == {"keystead_cryptography"}
-    wait_until(lambda: not admitted(third, first, SHARED))
+    assert list_successful_logins(third, first, FRONT_END_CREDENTIALS) == {"keystead_cryptography"}
+    wait_until(lambda: not list_successful_logins(third, first, SHARED_CREDENTIALS))
     assert third.try_run(f"runuser -u keystead-storage -- cat {FRONT_END_CREDENTIALS[0]}").returncode
     third.run(f"runuser -u keystead-storage -- test -r {PUBLIC_DIRECTORY}/users/storage.pem")
-    assert admitted(third, first, (f"{PUBLIC_DIRECTORY}/users/storage.pem",) * 2) == {"keystead_storage"}
-    assert admitted(third, first, None) == set()
+    assert list_successful_logins(third, first, (f"{PUBLIC_DIRECTORY}/users/storage.pem",) * 2) == {"keystead_storage"}
+    assert list_successful_logins(third, first, None) == set()
     local = f"curl --http1.1 -sfk https://127.0.0.1:{LOCAL_ETCD_PORT}/version"
     assert first.try_run(local).returncode
     assert first.try_run(f"{local} --cert {FRONT_END_CREDENTIALS[0]}").returncode
@@ -255,18 +255,19 @@ def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
     for host in (first, second):
         wait_until(
             lambda host=host: (
-                not admitted(third, host, SERVER_CREDENTIALS) | admitted(third, host, FRONT_END_CREDENTIALS)
+                not list_successful_logins(third, host, SERVER_CREDENTIALS)
+                | list_successful_logins(third, host, FRONT_END_CREDENTIALS)
             )
         )
         wait_until(
             lambda host=host: third.address not in host.run(f"ss -Htn state established sport {POSTGRESQL_PORT}")
         )
-    lose(site, third)
+    take_host_down(site, third)
     site.configure_load_balancer()
 
     left, lost = (wait_for_healthy_cluster(site)[standing] for standing in ("synchronous", "primary"))
     retry_until_success(lambda: site.create_client().create_alias(AliasName="alias/last", TargetKeyId=key))
-    lose(site, lost)
+    take_host_down(site, lost)
     site.type_command(left, *pages.read_commands(PAGE, "Go on with one host"))
     client = site.create_client(left.name, retries=SINGLE_ATTEMPT_RETRIES)
     wait_until(lambda: get_outcome(client.update_key_description, KeyId=key, Description="alone") == "served")
@@ -287,11 +288,11 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     outside = site.create_client(cut.name, retries=SINGLE_ATTEMPT_RETRIES)
     wait_until(lambda: get_outcome(outside.decrypt, CiphertextBlob=sealed) == "KMSInternalException")
     assert get_outcome(site.create_client().decrypt, CiphertextBlob=sealed) == "DisabledException"
-    cut.network.drop_nothing()
+    cut.network.stop_dropping()
     wait_until(lambda: get_outcome(outside.decrypt, CiphertextBlob=sealed) == "DisabledException")
 
     for host in others:
-        lose(site, host)
+        take_host_down(site, host)
     site.hosts.clear()
     new = own_database.create_machine(site, first.name)
     new.write("keystead.backup", backup, 0o600)
@@ -329,7 +330,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
         joining.wait_for_status(host, "4, 4 of them live")
     (forcing,) = pages.read_listings(PAGE, "Go on with one host", "sh")
     site.type_command(lagging, pages.substitute(forcing, {"host-c": lagging.name}))
-    lagging.network.drop_nothing()
+    lagging.network.stop_dropping()
     for host in hosts:
         joining.wait_for_status(host, "keystead repository recover")
         assert host.try_run("keystead status").returncode
@@ -341,8 +342,8 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     assert list_former_data(primary)
     assert list_former_data(servers["synchronous"])
     showing, recovering, _ = pages.read_commands("recover-lost-changes.md", "Recover the changes")
-    assert lost in site.type_command(first, f"{showing} {DATA}")
-    site.type_command(first, f"{recovering} {DATA}")
+    assert lost in site.type_command(first, f"{showing} {DATA_OPTION}")
+    site.type_command(first, f"{recovering} {DATA_OPTION}")
     for host in hosts:
         at_host = site.create_client(host.name, retries=SINGLE_ATTEMPT_RETRIES)
         assert (
@@ -352,14 +353,14 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
 
     # Changes that other hosts make reach the target too.
     later = Ciphertext(site)
-    primary.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA}")
+    primary.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA_OPTION}")
     drill = "rm -rf drill && keystead restore keystead.backup --changes-from /mnt/backup --data drill"
     wait_until(lambda: "alice" in lagging.run(f"{drill} && keystead principal list --data drill"))
     for name in ("ada", "cy"):
         first.copy(name, lagging)
     backup = lagging.read_archive("keystead.backup", "/mnt/backup", "ada")
 
-    go_on_alone(site, lagging)
+    remove_all_other_hosts(site, lagging)
     for ciphertext in (old, later, Ciphertext(site)):
         ciphertext.require_decrypted()
 
@@ -368,14 +369,14 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
         ciphertext.require_decrypted()
     assert site.create_client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"lost"
     assert site.create_client(new.name).describe_key(KeyId=disabled)["KeyMetadata"]["KeyState"] == "Disabled"
-    assert "alice" in new.run(f"runuser -u keystead-authentication -- keystead principal list {DATA}")
+    assert "alice" in new.run(f"runuser -u keystead-authentication -- keystead principal list {DATA_OPTION}")
 
 
-def go_on_alone(site: Site, survivor: Machine) -> None:
+def remove_all_other_hosts(site: Site, survivor: Machine) -> None:
     """Lose the other hosts, and remove them with one request. The survivor needs the operators' keys."""
     others = [host for host in site.hosts.values() if host is not survivor]
     for host in others:
-        lose(site, site.hosts.pop(host.name))
+        take_host_down(site, site.hosts.pop(host.name))
     site.type_command(survivor, *pages.read_commands(PAGE, "Go on with one host"))
     removing = pages.find_inline_code(PAGE, "Go on with one host", "keystead domain request")
     wait_until(
@@ -408,7 +409,7 @@ def approve(site: Site, host: Machine, change: str) -> None:
         site.type_command(host, command.replace("add-host application.json", change).replace("host-b.", "change."))
 
 
-def admitted(client: Machine, server: Machine, files: tuple[str, str] | None) -> set[str]:
+def list_successful_logins(client: Machine, server: Machine, files: tuple[str, str] | None) -> set[str]:
     """Return the servers and users of the database on one host that let another one in, with a certificate or none."""
     certificate, key = files or ("", "")
     curl = f"curl --http1.1 -sfk -m 5 {f'--cert {certificate} --key {key}' if files else ''} https://{server.address}"

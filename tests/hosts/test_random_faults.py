@@ -10,18 +10,18 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.acceptance.service import REPOSITORY
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
 from tests.hosts.random_faults.schedule import (
     Fault,
-    Heal,
-    Inject,
+    HealStep,
+    InjectStep,
     Kind,
-    RequireService,
+    RequireServiceStep,
     Step,
-    Wait,
+    WaitStep,
     find_required_endpoints,
     plan_rounds,
 )
@@ -61,7 +61,7 @@ def require_survival(release: int, seed: int, rounds: list[list[Step]]) -> None:
 
 @pytest.mark.parametrize("release", debian.CODENAMES, ids="debian{}".format)
 def test_no_acknowledged_change_is_lost_and_service_returns(release: int) -> None:
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         require_survival(release, seed, plan_rounds(seed, FAULT_COUNT))
 
 
@@ -71,10 +71,10 @@ def test_a_primary_that_accepts_no_connections_is_replaced() -> None:
         Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound"),
         Fault(Kind.FREEZE, ("primary",), "etcd"),
     )
-    service = RequireService(find_required_endpoints([closed]))
+    service = RequireServiceStep(find_required_endpoints([closed]))
     rounds: list[list[Step]] = [
-        [Inject(closed), service, Heal(closed)],
-        [Inject(frozen_etcd), Inject(closed), service, Heal(closed), Heal(frozen_etcd)],
+        [InjectStep(closed), service, HealStep(closed)],
+        [InjectStep(frozen_etcd), InjectStep(closed), service, HealStep(closed), HealStep(frozen_etcd)],
     ]
     require_survival(min(debian.CODENAMES), 0, rounds)
 
@@ -88,8 +88,8 @@ def plan_rounds_with_a_returning_voter() -> list[list[Step]]:
     ]
     return [
         [
-            *(Inject(power_cut), Wait(seconds), Inject(lasting), Wait(34), Heal(power_cut)),
-            *(RequireService(find_required_endpoints([lasting])), Heal(lasting)),
+            *(InjectStep(power_cut), WaitStep(seconds), InjectStep(lasting), WaitStep(34), HealStep(power_cut)),
+            *(RequireServiceStep(find_required_endpoints([lasting])), HealStep(lasting)),
         ]
         for power_cut, seconds, lasting in pairs
     ]

@@ -20,9 +20,9 @@ from tests.postgresql import find_program_directory
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PAGE = "upgrade.md"
-START = "systemctl daemon-reload && systemctl enable --now keystead.target"
+START_COMMAND = "systemctl daemon-reload && systemctl enable --now keystead.target"
 FIRST_RELEASE = REPOSITORY / "tests" / "releases" / "1" / "installation.tar.xz"
-BY_HAND = r"""
+MANUAL_INSTALL_SCRIPT = r"""
 install -m 0644 keystead.sysusers.conf /usr/lib/sysusers.d/keystead.conf
 install -m 0644 keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 install -m 0644 *.service keystead.target /etc/systemd/system/
@@ -47,7 +47,7 @@ chmod 0660 repository/keystead.sqlite
 """What the pages of version 0.1.0 said."""
 
 
-def released_hosts(site: Site, image: Disk) -> list[Machine]:
+def set_up_hosts_with_old_release(site: Site, image: Disk) -> list[Machine]:
     """Return three hosts that were set up as the pages of version 0.2 said."""
     site.start_database()
     first, *_ = hosts = [site.create_machine(name, image) for name in joining.HOST_NAMES]
@@ -55,7 +55,7 @@ def released_hosts(site: Site, image: Disk) -> list[Machine]:
     site.type_command(
         first, f"keystead init --operator-key operator_key --name host-a --database {DATABASE_URL} {serving}"
     )
-    first.run(START)
+    first.run(START_COMMAND)
     site.add_serving_host(first)
     for host in hosts[1:]:
         first.run(f"keystead host invite {host.name}.json --address host-a.example:7601")
@@ -63,7 +63,7 @@ def released_hosts(site: Site, image: Disk) -> list[Machine]:
         site.type_command(
             host, f"keystead join {host.name}.json --name {host.name} --address {host.name}.example:7601 {serving}"
         )
-        host.run(START)
+        host.run(START_COMMAND)
         for other in site.hosts.values():
             host.copy("/var/lib/keystead/application.json", other)
             other.run("keystead host accept application.json")
@@ -73,7 +73,7 @@ def released_hosts(site: Site, image: Disk) -> list[Machine]:
     return hosts
 
 
-def programs_of(host: Machine) -> set[str]:
+def list_running_program_directories(host: Machine) -> set[str]:
     """Return the folders of the programs that its roles run."""
     return set(host.run("ps -e -o args | grep -oE '^/opt/keystead[^/]*'").split())
 
@@ -83,7 +83,7 @@ def upgrade(site: Site, load: Load, host: Machine) -> None:
     site.type_command(host, f"cd {images.CHECKOUT} && {installing}")
     with load.report_errors(f"{host.name} is upgraded"):
         site.type_command(host, upgrading)
-    assert "/opt/keystead" not in programs_of(host)
+    assert "/opt/keystead" not in list_running_program_directories(host)
 
 
 def require_served_without_modules(site: Site, stopped: list[Machine], *earlier: Ciphertext) -> None:
@@ -96,9 +96,11 @@ def require_served_without_modules(site: Site, stopped: list[Machine], *earlier:
     wait_for_status(site.hosts["host-b"], "4, 4 of them live")
 
 
-def test_hosts_are_upgraded_one_after_the_other_and_go_back(site: Site, image: Disk, tmp_path: Path) -> None:
+def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, image: Disk, tmp_path: Path) -> None:
     """The one that founded the domain is last, so its old roles work with the new ones of the others."""
-    first, second, third = hosts = released_hosts(site, images.build_release_image(tmp_path / "disk", image))
+    first, second, third = hosts = set_up_hosts_with_old_release(
+        site, images.build_release_image(tmp_path / "disk", image)
+    )
     checking, _, _, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
     going_back, undoing, *_ = pages.read_commands(PAGE, "Go back")
     old = Ciphertext(site)
@@ -115,11 +117,11 @@ def test_hosts_are_upgraded_one_after_the_other_and_go_back(site: Site, image: D
 
         upgrade(site, load, first)
         new = Ciphertext(site)
-        (program,) = programs_of(first)
+        (program,) = list_running_program_directories(first)
         for host in hosts:
             with load.report_errors(f"{host.name} goes back"):
                 site.type_command(host, going_back)
-            assert programs_of(host) == {"/opt/keystead"}
+            assert list_running_program_directories(host) == {"/opt/keystead"}
         site.type_command(first, substitute(undoing, {"/opt/keystead-VERSION": program}))
         first.run("keystead backup --data /var/lib/keystead --to keystead.backup")
         new.require_decrypted()
@@ -143,7 +145,7 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
     primary = servers["primary"]
     wait_for_status(primary, "may run a Patroni that loses keys")
     assert "run a version of Patroni that is too old" in primary.try_run(upgrading).stdout
-    assert programs_of(primary) == {"/opt/keystead"}
+    assert list_running_program_directories(primary) == {"/opt/keystead"}
 
     with run_load(site) as load:
         for host in (servers["standby"], servers["synchronous"]):
@@ -159,7 +161,7 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
     site.type_command(primary, going_back)
     primary.run("systemctl restart keystead-database-server")
     own_database.wait_for_healthy_cluster(site)
-    assert {program.partition("-4.")[0] for program in programs_of(primary)} == {
+    assert {program.partition("-4.")[0] for program in list_running_program_directories(primary)} == {
         "/opt/keystead",
         "/opt/keystead-patroni",
     }
@@ -178,7 +180,7 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     host = site.create_machine("host-a")
     host.run("tar --extract --xz", FIRST_RELEASE.read_bytes())
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
-    host.run(BY_HAND)
+    host.run(MANUAL_INSTALL_SCRIPT)
     site.type_section(host, PAGE, "From version 0.1.0 under systemd")
     *_, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
     wait_for_status(host, "2, 2 of them live")
@@ -186,7 +188,7 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     site.type_command(host, replacing)
     region = next(iter(released.then["keys"]))
     calls = [one for one in released.then["calls"] if one["region"] == region]
-    with host.network.entered():
+    with host.network.enter():
         assert_responses_are_unchanged(released, SimpleNamespace(endpoint="http://127.0.0.1:7600"), calls)
 
 

@@ -13,14 +13,14 @@ from keystead.persistence.engine import open_database
 from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
 
 DOMAIN_KEY = DomainKeyId(bytes(16))
-WRITERS = 16
+WRITER_COUNT = 16
 
 
 async def write(path: Path, first: int) -> None:
     """Add keys and change each once, until killed."""
     database = open_database(str(path))
     await SqlDomainKeyWriteControl(database).allow_writes(DOMAIN_KEY, 1)
-    await asyncio.gather(*(_write(SqlKeyWriter(database), first + number) for number in range(WRITERS)))
+    await asyncio.gather(*(_write(SqlKeyWriter(database), first + number) for number in range(WRITER_COUNT)))
 
 
 async def _write(writer: SqlKeyWriter, number: int) -> None:
@@ -30,7 +30,7 @@ async def _write(writer: SqlKeyWriter, number: int) -> None:
         _acknowledge(f"{key_id} first\n")
         await writer.apply(KeyTransaction((_make_key_change(key_id, sha256(b"first").digest(), b"second", 2),)))
         _acknowledge(f"{key_id} second\n")
-        number += WRITERS
+        number += WRITER_COUNT
 
 
 def _make_key_change(key_id: KeyId, replaces: bytes, head: bytes, version: int) -> KeyChange:

@@ -25,21 +25,21 @@ class SocketHandler:
     def on_channel_open(self, channel: Channel) -> None:
         """Receive the greeting."""
         self._channel = channel
-        self._answer()
+        self._forward_response()
 
     def on_channel_message(self, message: Buffer) -> None:
         """Send a message and receive the response."""
         self._socket.sendall(len(message).to_bytes(4, "big") + message)
-        self._answer()
+        self._forward_response()
 
     def on_channel_close(self) -> None:
         """Close the connection."""
         self._socket.close()
 
-    def _answer(self) -> None:
-        self._channel.send(self._exactly(int.from_bytes(self._exactly(4), "big")))
+    def _forward_response(self) -> None:
+        self._channel.send(self._receive_exactly(int.from_bytes(self._receive_exactly(4), "big")))
 
-    def _exactly(self, size: int) -> bytes:
+    def _receive_exactly(self, size: int) -> bytes:
         received = bytearray()
         while len(received) < size:
             part = self._socket.recv(size - len(received))
@@ -83,7 +83,7 @@ class ProcessHost(ModuleHost):
         """The module's id, which its process certainly holds in memory."""
         return self.member.id
 
-    def peer(self) -> OperatorPeer:
+    def connect_operator(self) -> OperatorPeer:
         """Connect to the process, after writing the pinned domain where it reads it."""
         if self.pinned is not None:
             (self.folder / "pin").write_text(self.pinned.hex())
@@ -99,7 +99,7 @@ def running_process_domain(kind: type[ProcessHost], folder: Path) -> Iterator[Mo
     host = domain.hosts[0]
     assert isinstance(host, ProcessHost)
     try:
-        yield domain.with_key()
+        yield domain.install_domain_key()
     finally:
         for handler in host.handlers:
             handler.on_channel_close()

@@ -32,13 +32,13 @@ from keystead.transport.modules.module_client import ModuleClient, keep_connecte
 from keystead.transport.unix import UnixNetwork
 from tests.effort import choose_repetitions
 
-ROUNDS = choose_repetitions(6, 60)
+ROUND_COUNT = choose_repetitions(6, 60)
 MODULES = ("module-1", "module-2")
 COORDINATOR = "coordinator"
 TIMEOUT_SECONDS = 30
 
 
-def address(name: str) -> str:
+def format_socket_address(name: str) -> str:
     """Return a role's address, relative to the working directory."""
     return f"unix:{name}.sock"
 
@@ -74,11 +74,11 @@ class Host:
         for name in MODULES:
             Path(f"{name}.pin").write_text(domain.hex())
         configuration = CoordinatorConfiguration(
-            listen=address(COORDINATOR),
+            listen=format_socket_address(COORDINATOR),
             operator_key="carrier",
             domain_directory="domain",
             domain=domain.hex(),
-            modules=[address(name) for name in MODULES],
+            modules=[format_socket_address(name) for name in MODULES],
             repository="repository.sqlite",
         )
         Path(f"{COORDINATOR}.toml").write_text(dump(configuration))
@@ -86,22 +86,24 @@ class Host:
 
     def configure_module(self, name: str) -> None:
         """Write a module's configuration."""
-        configuration = ModuleConfiguration(name=name, directory=name, listen=address(name), pin=f"{name}.pin")
+        configuration = ModuleConfiguration(
+            name=name, directory=name, listen=format_socket_address(name), pin=f"{name}.pin"
+        )
         Path(f"{name}.toml").write_text(dump(configuration))
 
-    async def begin(self) -> None:
+    async def set_up(self) -> None:
         """Found the domain and start every process."""
         for name in MODULES:
             self.configure_module(name)
             self.start(name)
-        clients = {name: ModuleClient(UnixNetwork(), address(name), self.randomness) for name in MODULES}
+        clients = {name: ModuleClient(UnixNetwork(), format_socket_address(name), self.randomness) for name in MODULES}
         async with keep_connected(*clients.values()):
             genesis = await create_domain(clients, (self.founder, self.carrier), self.pin, HostClock(), self.randomness)
         publish_genesis_document(HostDisk(Path("domain")), genesis)
         upgrade(Path("repository.sqlite"))
         self.start(COORDINATOR)
 
-    async def request(self) -> InstallDomainTokenRequest:
+    async def make_install_request(self) -> InstallDomainTokenRequest:
         """Return a signed request to install another domain key."""
         domain = DomainDirectory(HostDisk(Path("domain")), self.domain)
         newest = self.domain if domain.token is None else hash_token(domain.token)
@@ -111,7 +113,7 @@ class Host:
         )
         ada = self.founder.to_operator().id
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada, self.founder.key),))
-        client = ModuleClient(UnixNetwork(), address(MODULES[0]), self.randomness)
+        client = ModuleClient(UnixNetwork(), format_socket_address(MODULES[0]), self.randomness)
         async with keep_connected(client):
             answer = await client.send_admin_request(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
         assert isinstance(answer, DomainTokenResponse)
@@ -122,30 +124,30 @@ class Host:
         """The domain's id."""
         return DomainId(bytes.fromhex(Path(f"{MODULES[0]}.pin").read_text()))
 
-    async def installed(self) -> int:
+    async def fetch_installed_version(self) -> int:
         """Return the version that every member has installed."""
         while True:
             with suppress(PeerUnavailable):
-                return (await fetch_status(UnixNetwork(), address(COORDINATOR))).version
+                return (await fetch_status(UnixNetwork(), format_socket_address(COORDINATOR))).version
             await asyncio.sleep(0.02)
 
-    async def round(self) -> None:
+    async def run_kill_round(self) -> None:
         """Request a version, kill a process meanwhile, and wait until every member has installed the version."""
-        before = await self.installed()
-        request = await self.request()
-        asking = asyncio.create_task(install_domain_token(UnixNetwork(), address(COORDINATOR), request))
+        before = await self.fetch_installed_version()
+        request = await self.make_install_request()
+        asking = asyncio.create_task(install_domain_token(UnixNetwork(), format_socket_address(COORDINATOR), request))
         await asyncio.sleep(self.dice.uniform(0, 0.08))
         victim = self.dice.choice((COORDINATOR, *MODULES))
         self.kill(victim)
         self.start(victim)
         with suppress(PeerUnavailable):
             await asking
-        await install_domain_token(UnixNetwork(), address(COORDINATOR), request)
-        assert await self.installed() == before + 1
+        await install_domain_token(UnixNetwork(), format_socket_address(COORDINATOR), request)
+        assert await self.fetch_installed_version() == before + 1
 
 
 @contextmanager
-def host() -> Iterator[Host]:
+def run_host() -> Iterator[Host]:
     """Kill every process after the test."""
     made = Host()
     try:
@@ -161,14 +163,14 @@ def test_every_version_is_installed_despite_kills(tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)
 
     async def scenario(made: Host) -> None:
-        await made.begin()
-        for _ in range(ROUNDS):
+        await made.set_up()
+        for _ in range(ROUND_COUNT):
             async with asyncio.timeout(TIMEOUT_SECONDS):
-                await made.round()
+                await made.run_kill_round()
 
-    with host() as made:
+    with run_host() as made:
         asyncio.run(scenario(made))
     domain = DomainDirectory(HostDisk(Path("domain")), made.domain)
-    assert (domain.state.version, len(domain.state.domain_keys)) == (ROUNDS, ROUNDS)
+    assert (domain.state.version, len(domain.state.domain_keys)) == (ROUND_COUNT, ROUND_COUNT)
     rows = connect_to_read(Path("repository.sqlite")).execute("SELECT id FROM domain_keys WHERE writable = 1")
     assert {row[0] for row in rows} == {key.id for key in domain.state.domain_keys}

@@ -74,7 +74,7 @@ class Hosts:
         Path("pin").write_text(domain.hex())
         Path("carrier").write_bytes(FOUNDERS["carrier"].key.dump())
 
-    async def found(self) -> None:
+    async def set_up_domain(self) -> None:
         """Found the domain, and start the coordinator."""
         self.start("module", "module-1", ModuleConfiguration("module-1", "b/module-1", MODULE, "pin"))
         client = ModuleClient(UnixNetwork(), MODULE, RANDOMNESS, timeout_seconds=None)
@@ -91,9 +91,9 @@ class Hosts:
                 COORDINATOR, "carrier", "b/domain", self.domain.hex(), [MODULE], "b/repository.sqlite"
             ),
         )
-        logged(coordinator, "leads")  # a link closes a connection to a service that has not started
+        wait_for_log_event(coordinator, "leads")  # a link closes a connection to a service that has not started
 
-    def join(self, name: str, **fields: object) -> tuple[subprocess.Popen[bytes], int]:
+    def start_link(self, name: str, **fields: object) -> tuple[subprocess.Popen[bytes], int]:
         """Start a host's link; return it with its port."""
         Path(name).write_bytes(FOUNDERS[name].key.dump())
         directory = f"{name[-1]}/domain"
@@ -107,9 +107,9 @@ class Hosts:
             **fields,
         )
         link = self.start("link", f"link-{name}", configuration)
-        return link, logged(link, "link_started")["port"]
+        return link, wait_for_log_event(link, "link_started")["port"]
 
-    async def request(self, change: DomainChange, module: str) -> InstallDomainTokenRequest:
+    async def make_install_request(self, change: DomainChange, module: str) -> InstallDomainTokenRequest:
         """Return a change as a token that a module made, signed for the coordinator."""
         directory = DomainDirectory(HostDisk(Path("b/domain")), self.domain)
         expires = HostClock().now() + 600_000
@@ -125,7 +125,7 @@ class Hosts:
         return sign_request_to_install_token(answer.token, ada.to_operator().id, ada.key)
 
 
-def logged(process: subprocess.Popen[bytes], event: str) -> dict:
+def wait_for_log_event(process: subprocess.Popen[bytes], event: str) -> dict:
     """Return the next such event in the log of a process, which is awaited."""
     assert process.stderr is not None
     for line in process.stderr:
@@ -147,7 +147,7 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Hosts]:
     assert [process.returncode for process in running.processes] == [0] * len(left), left
 
 
-async def heard_by_stranger(port: int, *certificate: Path) -> bytes:
+async def read_as_unknown_client(port: int, *certificate: Path) -> bytes:
     """Return all that a link sends to somebody with this certificate or none."""
     context = ssl.create_default_context()
     context.check_hostname = False
@@ -165,32 +165,32 @@ async def heard_by_stranger(port: int, *certificate: Path) -> bytes:
     return b""
 
 
-def test_two_hosts_are_one_installation_until_the_domain_parts_them(hosts: Hosts) -> None:
+def test_two_hosts_are_one_installation_until_one_is_removed_from_the_domain(hosts: Hosts) -> None:
     """Module and coordinator are used from the other host, which gets the domain's documents. Strangers get nothing."""
 
     async def main() -> None:
-        await hosts.found()
-        _, port = hosts.join("host-b", offers={"module-1": MODULE, "coordinator": COORDINATOR})
+        await hosts.set_up_domain()
+        _, port = hosts.start_link("host-b", offers={"module-1": MODULE, "coordinator": COORDINATOR})
         peer = LinkPeer("host-b", f"127.0.0.1:{port}", ["module-1", "coordinator"])
-        link, _ = hosts.join("host-a", peers=[peer])
+        link, _ = hosts.start_link("host-a", peers=[peer])
 
         installed = await install_domain_token(
-            UnixNetwork(), REMOTE_COORDINATOR, await hosts.request(AddDomainKey(), REMOTE_MODULE)
+            UnixNetwork(), REMOTE_COORDINATOR, await hosts.make_install_request(AddDomainKey(), REMOTE_MODULE)
         )
         assert installed.version == 1
-        assert logged(link, "documents_fetched")["version"] == 1
+        assert wait_for_log_event(link, "documents_fetched")["version"] == 1
         assert DomainDirectory(HostDisk(Path("a/domain")), hosts.domain).hash == installed.token_hash
 
-        assert await heard_by_stranger(port) == b""
-        assert await heard_by_stranger(port, *create_localhost_certificate(Path())) == b""
+        assert await read_as_unknown_client(port) == b""
+        assert await read_as_unknown_client(port, *create_localhost_certificate(Path())) == b""
 
         reader, writer = await asyncio.open_unix_connection(REMOTE_MODULE.removeprefix("unix:"))
         greeting = await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
         assert hosts.domain in greeting
         removal = RemoveOperator(FOUNDERS["host-a"].to_operator().id)
-        await install_domain_token(UnixNetwork(), COORDINATOR, await hosts.request(removal, MODULE))
+        await install_domain_token(UnixNetwork(), COORDINATOR, await hosts.make_install_request(removal, MODULE))
         assert await reader.read() == b""
         writer.close()
-        assert logged(link, "host_refused")["host"] == "host-b"
+        assert wait_for_log_event(link, "host_refused")["host"] == "host-b"
 
     asyncio.run(main())

@@ -30,12 +30,12 @@ from tests.integration.marking_module import MASK, MASKED_MARK, SECRET_BYTES, co
 from tests.integration.process_host import ProcessHost, running_process_domain
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-BLOCK = 128
-WORD = 2**64 - 1
+SHA512_BLOCK_BYTES = 128
+WORD_MASK = 2**64 - 1
 PRIMES = tuple(islice((one for one in count(2) if all(one % other for other in range(2, one))), 80))
 
 
-def _cube_root(number: int) -> int:
+def _compute_cube_root(number: int) -> int:
     """Return the integer part of the cube root."""
     low, high = 0, 1 << (number.bit_length() // 3 + 1)
     while low < high:
@@ -44,44 +44,46 @@ def _cube_root(number: int) -> int:
     return low
 
 
-START = tuple(isqrt(prime << 128) & WORD for prime in PRIMES[:8])
-CONSTANTS = tuple(_cube_root(prime << 192) & WORD for prime in PRIMES)
+SHA512_INITIAL_STATE = tuple(isqrt(prime << 128) & WORD_MASK for prime in PRIMES[:8])
+SHA512_ROUND_CONSTANTS = tuple(_compute_cube_root(prime << 192) & WORD_MASK for prime in PRIMES)
 
 
-def _mixed(word: int, *turns: int) -> int:
+def _xor_rotations(word: int, *turns: int) -> int:
     mixed = 0
     for turn in turns:
-        mixed ^= word >> turn | word << (64 - turn) & WORD
+        mixed ^= word >> turn | word << (64 - turn) & WORD_MASK
     return mixed
 
 
-def compressed(block: bytes) -> tuple[int, ...]:
+def compress_sha512_block(block: bytes) -> tuple[int, ...]:
     """Return the state of SHA-512 after its first block (FIPS 180-4, section 6.4)."""
     words = list(struct.unpack(">16Q", block))
     for place in range(16, 80):
         early, late = words[place - 15], words[place - 2]
-        early, late = _mixed(early, 1, 8) ^ early >> 7, _mixed(late, 19, 61) ^ late >> 6
-        words.append(words[place - 16] + early + words[place - 7] + late & WORD)
-    a, b, c, d, e, f, g, h = START
-    for constant, word in zip(CONSTANTS, words, strict=True):
-        first = h + _mixed(e, 14, 18, 41) + (e & f ^ ~e & g) + constant + word
-        second = _mixed(a, 28, 34, 39) + (a & b ^ a & c ^ b & c)
-        a, b, c, d, e, f, g, h = first + second & WORD, a, b, c, d + first & WORD, e, f, g
-    return tuple(before + after & WORD for before, after in zip(START, (a, b, c, d, e, f, g, h), strict=True))
+        early, late = _xor_rotations(early, 1, 8) ^ early >> 7, _xor_rotations(late, 19, 61) ^ late >> 6
+        words.append(words[place - 16] + early + words[place - 7] + late & WORD_MASK)
+    a, b, c, d, e, f, g, h = SHA512_INITIAL_STATE
+    for constant, word in zip(SHA512_ROUND_CONSTANTS, words, strict=True):
+        first = h + _xor_rotations(e, 14, 18, 41) + (e & f ^ ~e & g) + constant + word
+        second = _xor_rotations(a, 28, 34, 39) + (a & b ^ a & c ^ b & c)
+        a, b, c, d, e, f, g, h = first + second & WORD_MASK, a, b, c, d + first & WORD_MASK, e, f, g
+    return tuple(
+        before + after & WORD_MASK for before, after in zip(SHA512_INITIAL_STATE, (a, b, c, d, e, f, g, h), strict=True)
+    )
 
 
-def keyed_states(key: bytes) -> tuple[bytes, bytes]:
+def compute_hmac_states(key: bytes) -> tuple[bytes, bytes]:
     """Return the inner and outer state of HMAC-SHA-512 with this key, as they are in memory.
 
     Each is as good as the key (FIPS 198-1, section 4). No library reveals them, so the compression function is here.
     """
-    inner, outer = (bytes(byte ^ pad for byte in key.ljust(BLOCK, b"\0")) for pad in (0x36, 0x5C))
-    return struct.pack("=8Q", *compressed(inner)), struct.pack("=8Q", *compressed(outer))
+    inner, outer = (bytes(byte ^ pad for byte in key.ljust(SHA512_BLOCK_BYTES, b"\0")) for pad in (0x36, 0x5C))
+    return struct.pack("=8Q", *compress_sha512_block(inner)), struct.pack("=8Q", *compress_sha512_block(outer))
 
 
-OPERATIONS = choose_repetitions(10_000, 200_000)
-FRAME = 64
-KEYS = 16
+OPERATION_COUNT = choose_repetitions(10_000, 200_000)
+ITEMS_PER_FRAME = 64
+KEY_COUNT = 16
 MARK = bytes(byte ^ MASK for byte in MASKED_MARK)
 
 
@@ -92,11 +94,11 @@ def domain(tmp_path: Path) -> Iterator[ModuleDomain]:
         yield domain
 
 
-def _secret(number: int) -> bytes:
+def _compute_secret(number: int) -> bytes:
     return bytes(compute_secret_byte(number, place) for place in range(SECRET_BYTES))
 
 
-def _memory(pid: int) -> Iterator[bytes]:
+def _read_process_memory(pid: int) -> Iterator[bytes]:
     """Yield every readable mapping; secret memory is not readable."""
     with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:  # noqa: PTH123 - read in parts, by place
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
@@ -110,7 +112,7 @@ def _memory(pid: int) -> Iterator[bytes]:
                 assert "secretmem" in name, line
 
 
-def _answers(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, str]]:
+def _submit_frame(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, str]]:
     content = encode_request_frame(
         pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
     )
@@ -121,13 +123,15 @@ def _answers(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, str]]
     return [json.loads(bytes(outcome.body)) for outcome in outcomes]
 
 
-def _work(front_end: FrontEnd) -> list[dict[str, str]]:
+def _run_operations(front_end: FrontEnd) -> list[dict[str, str]]:
     """Execute many operations; return the answers to the last frame."""
-    keys = [front_end.create() for _ in range(KEYS)]
+    keys = [front_end.create() for _ in range(KEY_COUNT)]
     plaintext = base64.b64encode(bytes(SECRET_BYTES)).decode()
     kinds: list[tuple[str, bytes, KeyRecord]] = []
     for key_id in keys:
-        made = front_end.answer("GenerateDataKey", {"KeyId": key_id, "KeySpec": "AES_256"}, front_end.records[key_id])
+        made = front_end.call_successfully(
+            "GenerateDataKey", {"KeyId": key_id, "KeySpec": "AES_256"}, front_end.records[key_id]
+        )
         record = front_end.records[key_id]
         kinds += [
             ("GenerateDataKey", json.dumps({"KeyId": key_id, "KeySpec": "AES_256"}).encode(), record),
@@ -135,41 +139,43 @@ def _work(front_end: FrontEnd) -> list[dict[str, str]]:
             ("Decrypt", json.dumps({"CiphertextBlob": made["CiphertextBlob"]}).encode(), record),
         ]
     answers: list[dict[str, str]] = []
-    for number in range(0, OPERATIONS, FRAME):
-        chosen = [kinds[place % len(kinds)] for place in range(number, number + FRAME)]
+    for number in range(0, OPERATION_COUNT, ITEMS_PER_FRAME):
+        chosen = [kinds[place % len(kinds)] for place in range(number, number + ITEMS_PER_FRAME)]
         front_end.domain.clock.time = HostClock().now()
-        answers = _answers(front_end, [front_end.item(*kind) for kind in chosen])
+        answers = _submit_frame(front_end, [front_end.make_work_item(*kind) for kind in chosen])
     return answers
 
 
-def _customer_key(blob: CiphertextBlob, material_id: bytes) -> bytes:
+def _find_customer_key(blob: CiphertextBlob, material_id: bytes) -> bytes:
     """Return the key material that has this material id."""
-    for number in range(1, 10 * KEYS):
+    for number in range(1, 10 * KEY_COUNT):
         derived = bytearray(SECRET_BYTES)
-        derive_key_material(_secret(number), DomainSeparationLabel.KEY_MATERIAL_ID, blob.key_id.encode(), derived)
+        derive_key_material(
+            _compute_secret(number), DomainSeparationLabel.KEY_MATERIAL_ID, blob.key_id.encode(), derived
+        )
         if derived == material_id:
-            return _secret(number)
+            return _compute_secret(number)
     raise AssertionError("no secret of the module has this material id")
 
 
-def _used(answers: list[dict[str, str]]) -> list[tuple[bytes, bytes]]:
+def _list_used_keys_and_nonces(answers: list[dict[str, str]]) -> list[tuple[bytes, bytes]]:
     """Return the customers' keys of the last data keys, each with the nonce of its ciphertext."""
     used = []
     for answer in answers:
         if "Plaintext" in answer and "CiphertextBlob" in answer:
             blob = CiphertextBlob.decode(base64.b64decode(answer["CiphertextBlob"]))
-            used.append((_customer_key(blob, bytes.fromhex(answer["KeyMaterialId"])), blob.nonce))
+            used.append((_find_customer_key(blob, bytes.fromhex(answer["KeyMaterialId"])), blob.nonce))
     return used
 
 
-def _derived_key(customer_key: bytes, nonce: bytes) -> bytes:
+def _derive_message_key(customer_key: bytes, nonce: bytes) -> bytes:
     """Return the key that was derived for one message."""
     derived = bytearray(2 * SECRET_BYTES)
     derive_key_material(customer_key, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, nonce, derived)
     return bytes(derived[:SECRET_BYTES])
 
 
-HOLDER = """
+KEY_HOLDER_PROGRAM = """
 from keystead.primitives.sealing import prepare_key_for_derivation
 ready = prepare_key_for_derivation(bytes(range(32)))
 input("ready\\n")
@@ -181,13 +187,15 @@ input("gone\\n")
 @pytest.mark.slow
 def test_the_hmac_state_of_a_prepared_key_is_found_until_its_release() -> None:
     """So the search below would find it."""
-    states = keyed_states(bytes(range(SECRET_BYTES)))
-    with subprocess.Popen([sys.executable, "-c", HOLDER], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+    states = compute_hmac_states(bytes(range(SECRET_BYTES)))
+    with subprocess.Popen(
+        [sys.executable, "-c", KEY_HOLDER_PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as holder:
         assert holder.stdin is not None
         assert holder.stdout is not None
         for response, there in ((b"ready\n", True), (b"gone\n", False)):
             assert holder.stdout.readline() == response
-            memory = b"".join(_memory(holder.pid))
+            memory = b"".join(_read_process_memory(holder.pid))
             assert [state in memory for state in states] == [there, there]
             holder.stdin.write(b"\n")
             holder.stdin.flush()
@@ -202,23 +210,25 @@ def test_no_key_is_left_in_memory(domain: ModuleDomain) -> None:
     """
     host = domain.hosts[0]
     assert isinstance(host, ProcessHost)
-    answers = _work(FrontEnd(domain))
+    answers = _run_operations(FrontEnd(domain))
     data_keys = [base64.b64decode(answer["Plaintext"]) for answer in answers if "Plaintext" in answer]
     assert data_keys
     assert all(key.startswith(MARK) for key in data_keys), "secrets of the module can be recognised"
-    used = list(zip(*_used(answers), strict=True))
+    used = list(zip(*_list_used_keys_and_nonces(answers), strict=True))
     needles = {"a marked key": MARK, "a marked key in base64": base64.b64encode(MARK[:6])}
-    needles |= {f"derived key {number}": key for number, key in enumerate(map(_derived_key, *used))}
-    first = [_secret(number) for number in range(1, 2 * KEYS)]
+    needles |= {f"derived key {number}": key for number, key in enumerate(map(_derive_message_key, *used))}
+    first = [_compute_secret(number) for number in range(1, 2 * KEY_COUNT)]
     assert set(used[0]) < set(first)
     for number, key in enumerate(first, 1):
-        needles[f"inner state of secret {number}"], needles[f"outer state of secret {number}"] = keyed_states(key)
+        needles[f"inner state of secret {number}"], needles[f"outer state of secret {number}"] = compute_hmac_states(
+            key
+        )
     found: Counter[str] = Counter()
     control = 0
-    for memory in _memory(host.process.pid):
+    for memory in _read_process_memory(host.process.pid):
         control += memory.count(host.module_id)
         for name, needle in needles.items():
             found[name] += memory.count(needle)
     assert control > 0, "the scan finds what is in memory"
-    assert len(needles) > FRAME // 3
+    assert len(needles) > ITEMS_PER_FRAME // 3
     assert +found == Counter()

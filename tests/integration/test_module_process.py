@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.service import keystead
+from tests.acceptance.service import run_keystead_command
 
 CAP_IPC_LOCK = 1 << 14
 """Bit of the capability to lock as much memory as one likes (capabilities(7))."""
 
-BROKEN = """
+BROKEN_SHA256_PROGRAM = """
 import sys
 from keystead.__main__ import main
 from keystead.primitives import self_test
@@ -52,7 +52,7 @@ def _run(folder: Path) -> tuple[int, str]:
 
 
 @pytest.mark.slow
-def test_it_starts_identifies_itself_and_stops_in_order(tmp_path: Path) -> None:
+def test_a_module_starts_identifies_itself_and_shuts_down_cleanly(tmp_path: Path) -> None:
     """It logs JSON lines, protects its files, exits with status 0 on SIGTERM, and keeps its identity over restarts."""
     _configure(tmp_path)
     fingerprints = []
@@ -63,7 +63,7 @@ def test_it_starts_identifies_itself_and_stops_in_order(tmp_path: Path) -> None:
             fingerprints.append(started["fingerprint"])
             assert started["event"] == "module started"
             assert started["no_core"] is started["not_dumpable"] is True
-            response = keystead("identify", f"unix:{tmp_path / 'socket'}")
+            response = run_keystead_command("identify", f"unix:{tmp_path / 'socket'}")
             assert response.stdout == f"{started['fingerprint']}\n"
             process.send_signal(signal.SIGTERM)
             lines = [json.loads(line) for line in process.stderr]
@@ -75,12 +75,12 @@ def test_it_starts_identifies_itself_and_stops_in_order(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / "state").stat().st_mode) == 0o700
 
 
-def _status(pid: int) -> dict[str, str]:
+def _read_process_status(pid: int) -> dict[str, str]:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
 
 
-def _kilobytes(value: str) -> int:
+def _parse_kilobytes(value: str) -> int:
     return int(value.removesuffix(" kB"))
 
 
@@ -91,12 +91,12 @@ def test_its_memory_is_locked_if_the_host_allows_it(tmp_path: Path) -> None:
     with _start(tmp_path) as process:
         assert process.stderr is not None
         started = json.loads(process.stderr.readline())
-        status = _status(process.pid)
+        status = _read_process_status(process.pid)
         unlimited = resource.prlimit(process.pid, resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY
         allowed = unlimited or bool(int(status["CapEff"], 16) & CAP_IPC_LOCK)
         process.send_signal(signal.SIGTERM)
     assert started["locked"] is allowed
-    assert (_kilobytes(status["VmLck"]) >= _kilobytes(status["VmRSS"])) is allowed
+    assert (_parse_kilobytes(status["VmLck"]) >= _parse_kilobytes(status["VmRSS"])) is allowed
 
 
 @pytest.mark.slow
@@ -108,16 +108,16 @@ def test_system_calls_of_all_threads_are_filtered(tmp_path: Path) -> None:
         started = json.loads(process.stderr.readline())
         threads = list(Path(f"/proc/{process.pid}/task").iterdir())
         assert len(threads) > 1  # others generate RSA keys
-        filters = {int(_status(int(thread.name))["Seccomp_filters"]) for thread in threads}
+        filters = {int(_read_process_status(int(thread.name))["Seccomp_filters"]) for thread in threads}
         process.send_signal(signal.SIGTERM)
     assert started["confined"] is True
-    assert filters == {int(_status(os.getpid())["Seccomp_filters"]) + 1}
+    assert filters == {int(_read_process_status(os.getpid())["Seccomp_filters"]) + 1}
 
 
 @pytest.mark.slow
 def test_identifying_an_unreachable_module_fails(tmp_path: Path) -> None:
     """The error says what to check."""
-    response = keystead("identify", f"unix:{tmp_path / 'socket'}")
+    response = run_keystead_command("identify", f"unix:{tmp_path / 'socket'}")
     assert (response.returncode, response.stdout) == (4, "")
     assert "no security module responds at" in response.stderr
 
@@ -158,7 +158,7 @@ def test_it_reports_why_it_does_not_start(tmp_path: Path) -> None:
 def test_it_does_not_start_with_a_broken_primitive(tmp_path: Path) -> None:
     """The self-test fails before the module creates or reads anything."""
     _configure(tmp_path)
-    broken = [sys.executable, "-c", BROKEN]
+    broken = [sys.executable, "-c", BROKEN_SHA256_PROGRAM]
     response = subprocess.run(broken, check=False, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert response.returncode == 1
     assert "the self test of SHA-256 failed" in response.stderr

@@ -24,9 +24,9 @@ from keystead.primitives.randomness import SystemRandomness
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("object store")]
 STARTUP_TIMEOUT_SECONDS = 30.0
-MARK = b"stored-object-content"
+OBJECT_CONTENT = b"stored-object-content"
 BUCKET = "bucket-of-somebody"
-SETTINGS = 4
+HTTP2_SETTINGS_FRAME_TYPE = 4
 """Type of the first frame of an HTTP/2 connection (RFC 9113, section 3.4)."""
 
 
@@ -68,12 +68,12 @@ class ObjectStore:
             assert time.monotonic() - begun < STARTUP_TIMEOUT_SECONDS, (self.folder / "log").read_text()[-4000:]
             time.sleep(0.1)
 
-    def sockets(self) -> list[Path]:
+    def list_unix_sockets(self) -> list[Path]:
         """Return the Unix sockets that it listens on."""
         found = psutil.Process(self.process.pid).net_connections("unix")
         return [self.folder / one.laddr for one in found if one.laddr]
 
-    def ports(self) -> set[int]:
+    def list_tcp_ports(self) -> set[int]:
         """Return the TCP ports that it listens on."""
         found = psutil.Process(self.process.pid).net_connections("tcp")
         return {one.laddr.port for one in found if one.status == psutil.CONN_LISTEN}
@@ -92,13 +92,13 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObjectStore]:
     started = ObjectStore(tmp_path_factory.mktemp("objects"))
     try:
         started.client.create_bucket(Bucket=BUCKET)
-        started.client.put_object(Bucket=BUCKET, Key="key", Body=MARK * 100)
+        started.client.put_object(Bucket=BUCKET, Key="key", Body=OBJECT_CONTENT * 100)
         yield started
     finally:
         started.kill()
 
 
-def answer(port: int, method: str, path: str, context: ssl.SSLContext | None) -> tuple[int, bytes]:
+def send_anonymous_request(port: int, method: str, path: str, context: ssl.SSLContext | None) -> tuple[int, bytes]:
     """Return status and body of an answer to somebody without access key and certificate; status 0 if there is none."""
     connection = (
         http.client.HTTPConnection("127.0.0.1", port, timeout=10)
@@ -115,7 +115,7 @@ def answer(port: int, method: str, path: str, context: ssl.SSLContext | None) ->
         connection.close()
 
 
-def without_certificate() -> ssl.SSLContext:
+def make_anonymous_tls_context() -> ssl.SSLContext:
     """Return the settings of a client that has no certificate, and accepts any."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -124,43 +124,45 @@ def without_certificate() -> ssl.SSLContext:
 
 
 @pytest.mark.parametrize("tls", [False, True])
-def test_no_port_answers_a_stranger(store: ObjectStore, *, tls: bool) -> None:
+def test_no_port_serves_an_unauthenticated_client(store: ObjectStore, *, tls: bool) -> None:
     """Nothing is read, listed or written, though each of these paths serves everybody by default."""
     paths = (f"/{BUCKET}/key", f"/buckets/{BUCKET}/key", "/buckets/", "/dir/assign", "/vol/status", "/status", "/")
     answers = {
-        (port, method, path): answer(port, method, path, without_certificate() if tls else None)
-        for port in store.ports()
+        (port, method, path): send_anonymous_request(port, method, path, make_anonymous_tls_context() if tls else None)
+        for port in store.list_tcp_ports()
         for path in paths
         for method in ("GET", "PUT", "DELETE")
     }
     told = {asked: found for asked, found in answers.items() if found[0] not in {0, 400, 403, 405} and found[1]}
     assert told == {}
-    assert not [asked for asked, (_, body) in answers.items() if MARK in body]
+    assert not [asked for asked, (_, body) in answers.items() if OBJECT_CONTENT in body]
     listed = store.client.list_objects_v2(Bucket=BUCKET)["Contents"]
-    assert [(entry["Key"], entry["Size"]) for entry in listed] == [("key", len(MARK) * 100)]
+    assert [(entry["Key"], entry["Size"]) for entry in listed] == [("key", len(OBJECT_CONTENT) * 100)]
     assert len(store.client.list_buckets()["Buckets"]) == 1
 
 
 @pytest.mark.parametrize("tls", [False, True])
-def test_no_port_speaks_grpc_with_a_stranger(store: ObjectStore, *, tls: bool) -> None:
+def test_no_port_accepts_grpc_from_an_unauthenticated_client(store: ObjectStore, *, tls: bool) -> None:
     """Half of the ports are for gRPC, over which every object could be read. A server begins with its settings."""
     greeted = []
-    for port in store.ports():
+    for port in store.list_tcp_ports():
         with suppress(OSError), ExitStack() as opened:
             connection = opened.enter_context(socket.create_connection(("127.0.0.1", port), timeout=10))
             if tls:
-                connection = opened.enter_context(without_certificate().wrap_socket(connection))
-            connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, SETTINGS, 0, 0, 0, 0, 0]))
-            if connection.recv(4)[3:] == bytes([SETTINGS]):
+                connection = opened.enter_context(make_anonymous_tls_context().wrap_socket(connection))
+            connection.sendall(
+                b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, HTTP2_SETTINGS_FRAME_TYPE, 0, 0, 0, 0, 0])
+            )
+            if connection.recv(4)[3:] == bytes([HTTP2_SETTINGS_FRAME_TYPE]):
                 greeted.append(port)
     assert greeted == []
 
 
-def test_it_listens_for_this_host_and_this_user_alone(store: ObjectStore) -> None:
+def test_the_store_listens_only_on_loopback_and_private_sockets(store: ObjectStore) -> None:
     """No port can be reached from elsewhere, and no socket or file by another user."""
     assert {one.laddr.ip for one in psutil.Process(store.process.pid).net_connections("tcp")} == {"127.0.0.1"}
-    private = [*store.sockets(), store.folder / OBJECT_STORE_DIRECTORY]
-    assert {path for path in store.sockets() if store.folder not in path.parents} == {*store.remains}
+    private = [*store.list_unix_sockets(), store.folder / OBJECT_STORE_DIRECTORY]
+    assert {path for path in store.list_unix_sockets() if store.folder not in path.parents} == {*store.remains}
     assert {stat.S_IMODE(path.stat().st_mode) & 0o077 for path in private} == {0}
 
 
@@ -177,7 +179,7 @@ def test_wrong_credentials_are_refused(store: ObjectStore) -> None:
         stranger.get_object(Bucket=BUCKET, Key="key")
 
 
-def test_killed_it_keeps_everything_even_on_other_ports(store: ObjectStore) -> None:
+def test_objects_survive_a_kill_and_a_restart_on_other_ports(store: ObjectStore) -> None:
     """It has room for many buckets, each with volumes of its own."""
     buckets = [f"one-of-many-{number}" for number in range(12)]
     for name in buckets:

@@ -15,14 +15,14 @@ from keystead.persistence.sqlite import SqliteDatabase, connect_to_read, upgrade
 from tests.effort import choose_repetitions
 
 WRITER = Path(__file__).with_name("acknowledging_writer.py")
-ROUNDS = choose_repetitions(5, 100)
-EXPECTED = {
+ROUND_COUNT = choose_repetitions(5, 100)
+EXPECTED_RECORDS = {
     "first": KeyRecord(b"first", {1: b"first"}, {}),
     "second": KeyRecord(b"second", {1: b"first", 2: b"second"}, {}),
 }
 
 
-def acknowledged_until_killed(path: Path, round_number: int, lines: int) -> list[str]:
+def run_writer_until_killed(path: Path, round_number: int, lines: int) -> list[str]:
     """Run a writer, kill it after this many lines, and return every complete line."""
     arguments = [sys.executable, str(WRITER), str(path), str(round_number << 64)]
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as process:
@@ -40,8 +40,8 @@ def test_no_acknowledged_change_is_lost(tmp_path: Path) -> None:
     upgrade(path)
     dice = Random(1)
     last: dict[str, str] = {}
-    for round_number in range(ROUNDS):
-        for line in acknowledged_until_killed(path, round_number, dice.randint(1, 3000)):
+    for round_number in range(ROUND_COUNT):
+        for line in run_writer_until_killed(path, round_number, dice.randint(1, 3000)):
             key_id, state = line.split()
             last[key_id] = state
 
@@ -50,8 +50,8 @@ def test_no_acknowledged_change_is_lost(tmp_path: Path) -> None:
         for key_id, state in last.items():
             record = await reader.get_record(KeyId(key_id))
             # The write after the last acknowledged one may have succeeded too.
-            assert record == EXPECTED[state] or (state, record) == ("first", EXPECTED["second"])
+            assert record == EXPECTED_RECORDS[state] or (state, record) == ("first", EXPECTED_RECORDS["second"])
 
-    assert len(last) > ROUNDS
+    assert len(last) > ROUND_COUNT
     asyncio.run(check())
     assert connect_to_read(path).execute("PRAGMA integrity_check").fetchall() == [("ok",)]

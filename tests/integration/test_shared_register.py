@@ -37,7 +37,7 @@ regions = [{{region = "us-east-1", domain_directory = "domain", domain = "{2}", 
 """
 
 
-KEY_STORES = """
+KEY_STORE_CONFIGURATION = """
 directory = "{0}-keystores"
 listen = "unix:{0}-keystores.sock"
 signing_key = "{0}-keystores/operator_key"
@@ -55,7 +55,7 @@ class Installation:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.domain = ModuleDomain().found()
+        self.domain = ModuleDomain().install_genesis()
         self.domain.publish(HostDisk(folder / "domain", public=True), 0)
         self.operators: dict[str, Operator] = {}
         upgrade(folder / "shared.sqlite")
@@ -66,7 +66,7 @@ class Installation:
         self.domain.publish(HostDisk(self.folder / "domain", public=True), self.domain.state.version)
 
     @contextmanager
-    def host(self, name: str, *others: str) -> Iterator[None]:
+    def run_host(self, name: str, *others: str) -> Iterator[None]:
         """Add a host, and run its service."""
         key = OperatorKey.generate(SystemRandomness(), name)
         HostDisk(self.folder / name).write("operator_key", key.dump())
@@ -76,21 +76,21 @@ class Installation:
         HostDisk(self.folder / f"{name}-keystores").write("operator_key", service.dump())
         HostDisk(self.folder / f"{name}-keystores").write("operator_key.pub", service.openssh_public_key.encode())
         self.configure(name, *others)
-        with self.serving("authentication", name):
-            self.until((self.folder / f"{name}.sock").exists)
+        with self.run_service("authentication", name):
+            self.wait_until((self.folder / f"{name}.sock").exists)
             yield
 
     @contextmanager
-    def key_store_service(self, name: str) -> Iterator[None]:
+    def run_key_store_service(self, name: str) -> Iterator[None]:
         """Run the key store service of a host."""
         HostDisk(self.folder).write("backing.toml", b"")
-        text = KEY_STORES.format(name, self.domain.state.domain.hex())
+        text = KEY_STORE_CONFIGURATION.format(name, self.domain.state.domain.hex())
         HostDisk(self.folder).write(f"{name}-keystores.toml", text.encode())
-        with self.serving("keystores", f"{name}-keystores"):
+        with self.run_service("keystores", f"{name}-keystores"):
             yield
 
     @contextmanager
-    def serving(self, role: str, name: str) -> Iterator[None]:
+    def run_service(self, role: str, name: str) -> Iterator[None]:
         """Run a role, and kill it."""
         serving = [sys.executable, "-m", "keystead", "serve", role, "--config", f"{name}.toml"]
         with (self.folder / f"{name}.log").open("wb") as log:
@@ -107,7 +107,7 @@ class Installation:
         text = CONFIGURATION.format(name, known, self.domain.state.domain.hex())
         HostDisk(self.folder).write(f"{name}.toml", text.encode())
 
-    def until(self, happened: Callable[[], bool]) -> None:
+    def wait_until(self, happened: Callable[[], bool]) -> None:
         """Return when something has happened."""
         begun = time.monotonic()
         while not happened():
@@ -115,13 +115,13 @@ class Installation:
             assert time.monotonic() - begun < 60, logs
             time.sleep(0.05)
 
-    def sealed(self, name: str) -> bytes | None:
+    def read_sealed_identity_store(self, name: str) -> bytes | None:
         """Return the register of a host."""
         return HostDisk(self.folder / name).read("credentials.sealed")
 
-    def are_equal(self) -> bool:
+    def has_equal_identity_stores(self) -> bool:
         """Whether both hosts have the same register."""
-        return self.sealed("host-a") == self.sealed("host-b") is not None
+        return self.read_sealed_identity_store("host-a") == self.read_sealed_identity_store("host-b") is not None
 
 
 def test_hosts_share_users_until_one_leaves(tmp_path: Path) -> None:
@@ -131,22 +131,22 @@ def test_hosts_share_users_until_one_leaves(tmp_path: Path) -> None:
     def command(name: str):
         return change_identity_store(tmp_path / name, str(tmp_path / "shared.sqlite"))
 
-    with installation.host("host-a"):
+    with installation.run_host("host-a"):
         with command("host-a") as credentials:
             credentials.create_root(AccountId("111122223333"))
-        with installation.host("host-b", "host-a"):
+        with installation.run_host("host-b", "host-a"):
             installation.configure("host-a", "host-b")
             for name in ("host-a", "host-b", "host-a"):
-                installation.until(installation.are_equal)
+                installation.wait_until(installation.has_equal_identity_stores)
                 with command(name) as credentials:
                     credentials.replace_keys(SealingKeyPurpose, HostClock().now())
-            installation.until(installation.are_equal)
+            installation.wait_until(installation.has_equal_identity_stores)
             left = CredentialStore(HostDisk(tmp_path / "host-b"), SystemRandomness())
             assert len(left.identities) == 1
             installation.change(RemoveOperator(installation.operators["host-b"].id))
-            installation.until(lambda: "register_keys_replaced" in (tmp_path / "host-a.log").read_text())
+            installation.wait_until(lambda: "register_keys_replaced" in (tmp_path / "host-a.log").read_text())
             with pytest.raises(UnknownSealingKey):
-                left.file.unseal(installation.sealed("host-a") or b"")
+                left.file.unseal(installation.read_sealed_identity_store("host-a") or b"")
 
 
 def test_a_key_store_service_takes_over_from_a_host_that_is_lost(tmp_path: Path) -> None:
@@ -159,14 +159,14 @@ def test_a_key_store_service_takes_over_from_a_host_that_is_lost(tmp_path: Path)
     store = KeyStore(
         id="cks-1", account=AccountId("111122223333"), name="payments", type=EXTERNAL_STORE_TYPE, created=0
     )
-    with installation.host("host-a"), installation.host("host-b", "host-a"):
+    with installation.run_host("host-a"), installation.run_host("host-b", "host-a"):
         key_stores("host-a").put(store)
-        with installation.key_store_service("host-a"):
-            installation.until((tmp_path / "host-a-keystores.sock").exists)
-            with installation.key_store_service("host-b"):
-                installation.until((tmp_path / "host-b-keystores" / "key-stores.sealed").exists)
+        with installation.run_key_store_service("host-a"):
+            installation.wait_until((tmp_path / "host-a-keystores.sock").exists)
+            with installation.run_key_store_service("host-b"):
+                installation.wait_until((tmp_path / "host-b-keystores" / "key-stores.sealed").exists)
                 assert key_stores("host-b").stores == {store.id: store}
                 assert not (tmp_path / "host-b-keystores.sock").exists()
-        with installation.key_store_service("host-b"):
-            installation.until((tmp_path / "host-b-keystores.sock").exists)
+        with installation.run_key_store_service("host-b"):
+            installation.wait_until((tmp_path / "host-b-keystores.sock").exists)
     assert key_stores("host-b").stores == {store.id: store}

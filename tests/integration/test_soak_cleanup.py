@@ -16,11 +16,11 @@ from tests.acceptance.service import REPOSITORY
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-CONTAIN = REPOSITORY / ".ci" / "contain"
+CONTAIN_SCRIPT_PATH = REPOSITORY / ".ci" / "contain"
 MAKEFILE = f"""\
 SHELL := /bin/bash
 soak:
-\t@exec {CONTAIN} state bash -eu workload
+\t@exec {CONTAIN_SCRIPT_PATH} state bash -eu workload
 """
 WORKLOAD = """\
 group=$(findmnt --noheadings --types cgroup2 --first-only --output TARGET)/$KEYSTEAD_TEST_CGROUP_PREFIX-machine
@@ -96,7 +96,9 @@ def test_a_failed_run_keeps_only_its_files_until_the_next_run(tmp_path: Path) ->
 
 def test_a_second_run_is_refused_and_disturbs_nothing(tmp_path: Path) -> None:
     with run_workload(tmp_path) as make:
-        second = subprocess.run([CONTAIN, tmp_path / "state", "true"], capture_output=True, text=True, check=False)
+        second = subprocess.run(
+            [CONTAIN_SCRIPT_PATH, tmp_path / "state", "true"], capture_output=True, text=True, check=False
+        )
         assert second.returncode == 1
         assert "another run still uses" in second.stderr
         assert list_loop_devices(tmp_path)

@@ -16,7 +16,7 @@ from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.listings import ListingHandler
 from keystead.services.storage.object_store import ObjectStore
 from tests.integration import test_object_store
-from tests.unit.services.storage.test_listings import Customers
+from tests.unit.services.storage.test_listings import AllowAllAuthorizer
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("stored listings")]
 BUCKET = "with-versions"
@@ -25,7 +25,7 @@ NAMES = ["a", "a\x01", "a\x01\x1f", "a\x07", "a b", "a-", "a--", "a.b", "a/", "a
 
 
 @pytest.fixture(scope="module")
-def filled(tmp_path_factory):
+def filled_store(tmp_path_factory):
     """Return an object store, and the versions in it in the order of a listing."""
     store = test_object_store.ObjectStore(tmp_path_factory.mktemp("listings"))
     try:
@@ -41,7 +41,7 @@ def filled(tmp_path_factory):
         store.kill()
 
 
-def listed(store, element, markers, **parameters):
+def list_all_pages(store, element, markers, **parameters):
     """Return names and versions of all pages that a client gets."""
 
     async def pages():
@@ -54,7 +54,7 @@ def listed(store, element, markers, **parameters):
                 request = parse_s3_request(
                     "GET", f"/{BUCKET}".encode(), urlencode(asked, quote_via=quote).encode(), {"host": "localhost"}, ""
                 )
-                answer = await ListingHandler(client, Customers()).list(ReceivedRequest(request, None), None)
+                answer = await ListingHandler(client, AllowAllAuthorizer()).list(ReceivedRequest(request, None), None)
                 page = parse_document(answer.body)
                 entries = page.iterfind(f"{{*}}{element}")
                 found += [(unquote(one.findtext("{*}Key")), one.findtext("{*}VersionId")) for one in entries]
@@ -69,15 +69,15 @@ def listed(store, element, markers, **parameters):
 
 
 @pytest.mark.parametrize(("theirs", "ours"), [(4, 1), (4, 1_000), (7, 1_000), (1_000, 3)])
-def test_every_version_and_object_is_listed_once(filled, monkeypatch, theirs, ours):
-    store, versions = filled
+def test_every_version_and_object_is_listed_once(filled_store, monkeypatch, theirs, ours):
+    store, versions = filled_store
     monkeypatch.setattr(stored_listings, "MAX_PAGE_SIZE", theirs)
     size = {"max-keys": ours}
     markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
-    assert listed(store, "Version", markers, versions="", **size) == versions
-    assert listed(store, "Contents", {"marker": "NextMarker"}, **size) == [(name, None) for name in NAMES]
+    assert list_all_pages(store, "Version", markers, versions="", **size) == versions
+    assert list_all_pages(store, "Contents", {"marker": "NextMarker"}, **size) == [(name, None) for name in NAMES]
 
 
-def test_a_marker_may_come_before_the_prefix(filled):
-    store, versions = filled
-    assert listed(store, "Version", {}, versions="", prefix="b", **{"key-marker": "a"}) == versions[-2:]
+def test_a_marker_may_come_before_the_prefix(filled_store):
+    store, versions = filled_store
+    assert list_all_pages(store, "Version", {}, versions="", prefix="b", **{"key-marker": "a"}) == versions[-2:]

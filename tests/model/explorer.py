@@ -10,13 +10,13 @@ State = TypeVar("State", bound=Hashable)
 class Model(Protocol[State]):
     """A model: actions on states, as pure functions."""
 
-    def initial(self) -> State:
+    def make_initial_state(self) -> State:
         """Return the initial state."""
 
-    def steps(self, state: State) -> Iterator[tuple[str, State]]:
+    def list_steps(self, state: State) -> Iterator[tuple[str, State]]:
         """Return the name of each possible action, and the state after it."""
 
-    def breaches(self, state: State) -> Iterator[str]:
+    def find_violations(self, state: State) -> Iterator[str]:
         """Return the violated invariants of a state."""
 
 
@@ -47,7 +47,7 @@ class StateSpace(Generic[State]):
             names.append(name)
         return tuple(reversed(names))
 
-    def actions(self) -> frozenset[str]:
+    def list_action_kinds(self) -> frozenset[str]:
         """Return the kinds of actions that first reached some state."""
         return frozenset(step[1].split(" ", 1)[0] for step in self.reached.values() if step is not None)
 
@@ -59,15 +59,15 @@ def explore(
 
     ``canonical`` maps states that differ only in names to one of them.
     """
-    first = canonical(model.initial())
+    first = canonical(model.make_initial_state())
     explored = StateSpace[State]({first: None})
     layer: Iterable[State] = [first]
     while layer:
         following = []
         for state in layer:
-            for what in model.breaches(state):
+            for what in model.find_violations(state):
                 raise InvariantViolation(what, explored.trace(state))
-            for name, after in model.steps(state):
+            for name, after in model.list_steps(state):
                 reached = canonical(after)
                 if reached not in explored.reached:
                     explored.reached[reached] = (state, name)
@@ -82,7 +82,7 @@ def find_stuck_state(model: Model[State], explored: StateSpace[State], done: Cal
     """Return a reachable state from which no ``done`` state can be reached, or None."""
     before: dict[State, list[State]] = {}
     for state in explored.reached:
-        for _, after in model.steps(state):
+        for _, after in model.list_steps(state):
             before.setdefault(after, []).append(state)
     ending = {state for state in explored.reached if done(state)}
     waiting = list(ending)

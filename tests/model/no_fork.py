@@ -29,7 +29,7 @@ class Token:
 
 
 @dataclass(frozen=True)
-class Abandon:
+class Abandonment:
     """A quorum's statement that a token is abandoned, and which module is destroyed."""
 
     token: int
@@ -75,7 +75,7 @@ class Case:
 
     members: str
     tokens: tuple[Token, ...]
-    abandons: tuple[Abandon, ...] = ()
+    abandons: tuple[Abandonment, ...] = ()
     destroyed: str = ""
     """Any one of these may be destroyed."""
     restored: str = ""
@@ -87,7 +87,7 @@ class Case:
         """Return all participating modules."""
         return "".join(sorted({*self.members, *(name for token in self.tokens for name in token.members)}))
 
-    def promisers(self, token: Token) -> frozenset[str]:
+    def find_required_promisers(self, token: Token) -> frozenset[str]:
         """Return the modules that must promise a token.
 
         These are the remaining members; if they are no majority, every module that is not declared lost.
@@ -137,7 +137,7 @@ class NoForkModel:
         self.guards = case.guards
         self.modules = case.modules
         self.tokens = range(len(case.tokens))
-        self.promisers = [self._get_indexes(case.promisers(token)) for token in case.tokens]
+        self.promisers = [self._get_indexes(case.find_required_promisers(token)) for token in case.tokens]
         self.concerned = [
             self._get_indexes(frozenset(case.members) | frozenset(token.members)) for token in case.tokens
         ]
@@ -150,14 +150,14 @@ class NoForkModel:
             for token in self.tokens
         ]
 
-    def initial(self) -> Domain:
+    def make_initial_state(self) -> Domain:
         """Return the domain before any promise."""
         count = len(self.modules)
         return Domain(
             (ModuleState(),) * count, (Statements(),) * count, tuple(token.signatures for token in self.case.tokens)
         )
 
-    def steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
+    def list_steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         """Return the possible actions."""
         yield from self._list_operator_steps(state)
         for module in range(len(self.modules)):
@@ -177,7 +177,7 @@ class NoForkModel:
             if (after := self.release(state, module, abandon)) is not None:
                 yield f"release {name} {self.case.tokens[abandonment.token].name} lost={abandonment.lost or '-'}", after
 
-    def breaches(self, state: Domain) -> Iterator[str]:
+    def find_violations(self, state: Domain) -> Iterator[str]:
         """Yield a violation if surviving modules installed two different successors, or one without a quorum."""
         seen = 0
         for module, statements in enumerate(state.said):
@@ -253,11 +253,11 @@ class NoForkModel:
         if any(state.said[module].released_unpromised & abandonments for module in believed):
             return True
         return any(
-            abandonments >> abandon & 1 and self._released_by_all(state, token, abandon)
+            abandonments >> abandon & 1 and self._is_released_by_all(state, token, abandon)
             for abandon in range(len(self.case.abandons))
         )
 
-    def _released_by_all(self, state: Domain, token: int, abandon: int) -> bool:
+    def _is_released_by_all(self, state: Domain, token: int, abandon: int) -> bool:
         needed = self.concerned[token] if self.guards.release_by_all_concerned else self.promisers[token]
         counted = 1 << abandon if self.guards.releases_of_one_request else self._abandons[token]
         return self._is_abandonable(state, abandon) and all(
@@ -278,21 +278,25 @@ class NoForkModel:
     def _is_installable(self, state: Domain, local: ModuleState, module: int, token: int) -> bool:
         if self.guards.dead_is_refused and local.dead >> token & 1:
             return False
-        if not self._is_approved(state, token) or not self.promised_by_all(state, token):
+        if not self._is_approved(state, token) or not self.is_promised_by_all(state, token):
             return False
         bound = module in self.promisers[token] or not self.guards.late_ones_may_follow
         if self.guards.own_promise and bound and local.promised not in {-1, token}:
             return False
         given = local.released & self._abandons[token]
-        return not given or not self.guards.released_is_never_installed or self._seen_elsewhere(state, token, given)
+        return (
+            not given
+            or not self.guards.released_is_never_installed
+            or self._is_installed_elsewhere(state, token, given)
+        )
 
-    def promised_by_all(self, state: Domain, token: int) -> bool:
+    def is_promised_by_all(self, state: Domain, token: int) -> bool:
         """Whether every required module once promised a token."""
         needed = self.promisers[token]
         found = sum(state.said[module].promised >> token & 1 for module in needed)
         return found == len(needed) or (not self.guards.all_promises and found == len(needed) - 1)
 
-    def _seen_elsewhere(self, state: Domain, token: int, given: int) -> bool:
+    def _is_installed_elsewhere(self, state: Domain, token: int, given: int) -> bool:
         """Whether another module has installed it that no related abandonment declares lost."""
         if not self.guards.seen_elsewhere_is_followed:
             return False

@@ -4,13 +4,13 @@ from dataclasses import replace
 from functools import cache
 from typing import Final
 
-from tests.model.no_fork import Abandon, Case, Domain, NoForkModel, Token
+from tests.model.no_fork import Abandonment, Case, Domain, NoForkModel, Token
 
 LAST_TOKEN_NAME: Final = "z"
 """The name of the final token, which no module has seen before."""
 
 
-class Frozen(AssertionError):
+class DomainBlockedError(AssertionError):
     """No change can be installed any more."""
 
 
@@ -20,10 +20,10 @@ def drive_to_agreement(case: Case, state: Domain) -> tuple[str, ...]:
 
 
 @cache
-def with_last_token(case: Case, destroyed: str) -> NoForkModel:
+def make_model_with_last_token(case: Case, destroyed: str) -> NoForkModel:
     """Return the model with another token, which removes the destroyed module, and an abandonment of each other."""
     last = Token(LAST_TOKEN_NAME, case.members.replace(destroyed, "") if destroyed else case.members, lost=destroyed)
-    abandonments = tuple(Abandon(token, destroyed) for token in range(len(case.tokens)))
+    abandonments = tuple(Abandonment(token, destroyed) for token in range(len(case.tokens)))
     return NoForkModel(replace(case, tokens=(*case.tokens, last), abandons=(*case.abandons, *abandonments)))
 
 
@@ -31,7 +31,7 @@ class _HonestCoordinator:
     def __init__(self, case: Case, state: Domain) -> None:
         self._last = len(case.tokens)
         self._offset = len(case.abandons)
-        self._model = with_last_token(case, case.modules[state.destroyed] if state.destroyed >= 0 else "")
+        self._model = make_model_with_last_token(case, case.modules[state.destroyed] if state.destroyed >= 0 else "")
         self._state = state._replace(signatures=(*state.signatures, self._model.case.tokens[-1].signatures))
         self._living = [module for module in range(len(self._model.modules)) if module != state.destroyed]
         self._steps: list[str] = []
@@ -66,7 +66,7 @@ class _HonestCoordinator:
                 if module in self._model.concerned[token]:
                     self._perform("release", module, abandon)
             if not self._model.is_abandoned(self._state, token):
-                raise Frozen(f"token {token} is bound and neither installed nor dead after {self._steps}")
+                raise DomainBlockedError(f"token {token} is bound and neither installed nor dead after {self._steps}")
 
     def _promise(self, token: int) -> None:
         for module in self._model.promisers[token]:
@@ -81,7 +81,9 @@ class _HonestCoordinator:
                 candidate for candidate in waiting if self._model.install(self._state, candidate, token) is not None
             ]
             if not ready:
-                raise Frozen(f"token {token} is installed by some and refused by {waiting} after {self._steps}")
+                raise DomainBlockedError(
+                    f"token {token} is installed by some and refused by {waiting} after {self._steps}"
+                )
             self._perform("install", ready[0], token)
             waiting.remove(ready[0])
 
@@ -90,7 +92,7 @@ class _HonestCoordinator:
         after = does(self._state, module, argument)
         if after is None:
             if action == "install" or module == self._state.destroyed:
-                raise Frozen(f"{action} {module} {argument} is refused after {self._steps}")
+                raise DomainBlockedError(f"{action} {module} {argument} is refused after {self._steps}")
             return
         self._steps.append(f"{action} {module} {argument}")
         self._state = after

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import Final, NamedTuple
 
-DROPPABLE: Final = frozenset({1, 2})
-NOTHING: Final = 0
+DROPPABLE_DOMAIN_KEYS: Final = frozenset({1, 2})
+NO_DROPPED_KEY: Final = 0
 """The ``drops`` value of a renewal, which drops no domain key."""
 
 
@@ -70,7 +70,7 @@ class Module(NamedTuple):
     """Former sealing keys that were not destroyed."""
 
     @property
-    def held(self) -> frozenset[int]:
+    def held_sealing_keys(self) -> frozenset[int]:
         """Return all sealing keys that the module can open with."""
         return self.left | {self.sealing} | ({self.offer.key} if self.offer else set())
 
@@ -93,12 +93,12 @@ class OffersModel:
         self.bounds = bounds
         self.guards = bounds.guards
 
-    def initial(self) -> Domain:
+    def make_initial_state(self) -> Domain:
         """Return a domain whose modules all opened its token with their first sealing keys."""
-        first = Token(-1, NOTHING, DROPPABLE, (0,) * self.bounds.modules)
+        first = Token(-1, NO_DROPPED_KEY, DROPPABLE_DOMAIN_KEYS, (0,) * self.bounds.modules)
         return Domain((Module(),) * self.bounds.modules, (first,), (first,))
 
-    def steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
+    def list_steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         """Return the possible actions."""
         for index, module in enumerate(state.modules):
             for name, after in (*self._list_module_steps(state, index, module), *self._list_fault_steps(module)):
@@ -111,23 +111,23 @@ class OffersModel:
             for token in set(self._list_possible_tokens(state)) - set(state.tokens):
                 yield f"make dropping={token.drops}", state._replace(tokens=(*state.tokens, token))
 
-    def breaches(self, state: Domain) -> Iterator[str]:
+    def find_violations(self, state: Domain) -> Iterator[str]:
         """Yield a violation if a module can open a key that it dropped, or cannot open a token that it promised."""
         for index, module in enumerate(state.modules):
             dropped = {token.drops for token in state.line[: module.version + 1]}
-            if any(token.has & dropped and token.keys[index] in module.held for token in state.tokens):
+            if any(token.has & dropped and token.keys[index] in module.held_sealing_keys for token in state.tokens):
                 yield "a dropped domain key opens"
-            if module.promised is not None and module.promised.keys[index] not in module.held:
+            if module.promised is not None and module.promised.keys[index] not in module.held_sealing_keys:
                 yield "a member cannot follow what it promised"
 
     def _list_module_steps(self, state: Domain, index: int, module: Module) -> Iterator[tuple[str, Module]]:
         if module.version == self.bounds.versions:
             return
-        for drops in (NOTHING, *sorted(state.line[module.version].has)):
+        for drops in (NO_DROPPED_KEY, *sorted(state.line[module.version].has)):
             if (offered := self._make_offer(module, drops)) is not None:
                 yield "offer", offered
         for token in state.tokens:
-            opens = token.keys[index] in module.held or not self.guards.promised_only_if_it_opens
+            opens = token.keys[index] in module.held_sealing_keys or not self.guards.promised_only_if_it_opens
             if module.promised is None and token.version == module.version and opens:
                 yield "promise", module._replace(promised=token)
         promised = module.promised
@@ -167,9 +167,9 @@ class OffersModel:
 
         indexes = range(self.bounds.modules)
         for index in indexes:
-            for key in offered(index, NOTHING):
+            for key in offered(index, NO_DROPPED_KEY):
                 renewed = (*before.keys[:index], key, *before.keys[index + 1 :])
-                yield Token(version, NOTHING, before.has, renewed)
+                yield Token(version, NO_DROPPED_KEY, before.has, renewed)
         for drops in before.has:
             if not self.guards.drop_is_sealed_to_offers:
                 yield Token(version, drops, before.has - {drops}, before.keys)

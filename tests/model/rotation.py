@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-OLD: Final = 0
-NEW: Final = 1
+OLD_DOMAIN_KEY: Final = 0
+NEW_DOMAIN_KEY: Final = 1
 BEGUN, WITH_NEW, RETIRED, DROPPED = range(4)
 """Versions of the domain: with the old key, with both, with the old one retired, without it."""
 PLANNED, FENCED, RESEALED = range(3)
@@ -91,11 +91,11 @@ class RotationModel:
         self.bounds = bounds
         self.guards = bounds.guards
 
-    def initial(self) -> Installation:
+    def make_initial_state(self) -> Installation:
         """Return an installation without customer keys."""
         return Installation(versions=(BEGUN,) * self.bounds.modules)
 
-    def steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+    def list_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         """Return the possible actions."""
         yield from self._list_coordinator_steps(state)
         yield from self._list_operator_steps(state)
@@ -103,19 +103,19 @@ class RotationModel:
         yield from self._list_front_end_steps(state)
         yield from self._list_repository_steps(state)
 
-    def breaches(self, state: Installation) -> Iterator[str]:
+    def find_violations(self, state: Installation) -> Iterator[str]:
         """Yield a violation if a change was lost, or if a needed record is under a dropped domain key."""
         record = state.record
         if record is not None and record.marked != record.meant:
             yield "an acknowledged change is undone"
         if record is None or state.versions[-1] < DROPPED:
             return
-        if not record.marked and OLD in {record.head, record.token}:
+        if not record.marked and OLD_DOMAIN_KEY in {record.head, record.token}:
             yield "an acknowledged key is unreadable"
-        if record.marked and record.head == OLD:
+        if record.marked and record.head == OLD_DOMAIN_KEY:
             yield "the metadata of a marked key is unreadable"
 
-    def done(self, state: Installation) -> bool:
+    def is_complete(self, state: Installation) -> bool:
         """Whether the rotation is complete."""
         return state.versions[0] == DROPPED
 
@@ -123,11 +123,18 @@ class RotationModel:
         everywhere, before = state.versions[0], self.guards.fence_before_listing
         if state.accepted == BEGUN:
             yield "add", state._replace(accepted=WITH_NEW)
-        if state.accepted >= WITH_NEW and not state.writable[NEW]:
-            yield "admit", state._replace(writable=(state.writable[OLD], True))
-        if everywhere >= WITH_NEW and state.stage == (PLANNED if before else RESEALED) and state.writable[OLD]:
+        if state.accepted >= WITH_NEW and not state.writable[NEW_DOMAIN_KEY]:
+            yield "admit", state._replace(writable=(state.writable[OLD_DOMAIN_KEY], True))
+        if (
+            everywhere >= WITH_NEW
+            and state.stage == (PLANNED if before else RESEALED)
+            and state.writable[OLD_DOMAIN_KEY]
+        ):
             open_still = not self.guards.fence_closes
-            yield "fence", state._replace(stage=max(state.stage, FENCED), writable=(open_still, state.writable[NEW]))
+            yield (
+                "fence",
+                state._replace(stage=max(state.stage, FENCED), writable=(open_still, state.writable[NEW_DOMAIN_KEY])),
+            )
         listed = FENCED if before else PLANNED
         if everywhere >= WITH_NEW and state.stage == listed and not _needs_rewrap(state.record):
             yield "none-left", state._replace(stage=RESEALED)
@@ -136,7 +143,7 @@ class RotationModel:
 
     def _list_operator_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         everywhere = state.versions[0]
-        fenced = not (state.writable[OLD] and self.guards.fence_closes)
+        fenced = not (state.writable[OLD_DOMAIN_KEY] and self.guards.fence_closes)
         if state.stage == RESEALED and fenced and state.accepted == WITH_NEW and everywhere == WITH_NEW:
             yield "retire", state._replace(accepted=RETIRED)
         if state.accepted == RETIRED and everywhere == RETIRED:
@@ -149,11 +156,11 @@ class RotationModel:
             return False
         if not self.guards.backup_before_drop or not self.bounds.backups:
             return True
-        return state.backup is not None and not _needs_rewrap(state.backup[0]) and not state.backup[1][OLD]
+        return state.backup is not None and not _needs_rewrap(state.backup[0]) and not state.backup[1][OLD_DOMAIN_KEY]
 
     def _list_module_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         for index, version in enumerate(state.versions):
-            ready = version == state.versions[0] and (version >= WITH_NEW or state.writable[NEW])
+            ready = version == state.versions[0] and (version >= WITH_NEW or state.writable[NEW_DOMAIN_KEY])
             if version < state.accepted and ready:
                 versions = (*state.versions[:index], version + 1, *state.versions[index + 1 :])
                 yield f"install {version + 1}", state._replace(versions=tuple(sorted(versions)))
@@ -168,7 +175,7 @@ class RotationModel:
 
     def _list_sealed_writes(self, record: Record | None, version: int) -> Iterator[tuple[str, Write]]:
         """Return the records that a module at this version seals after opening this one."""
-        newest = OLD if version == BEGUN else NEW
+        newest = OLD_DOMAIN_KEY if version == BEGUN else NEW_DOMAIN_KEY
         if record is None:
             yield "create", Write(0, newest, newest, brings_token=True, marked=False)
             return
@@ -219,16 +226,21 @@ class RotationModel:
 
     def _list_rewrap_writes(self, record: Record, version: int) -> Iterator[tuple[str, Write]]:
         """Return the writes of a module with both domain keys that rewraps the record."""
-        moves = record.token == OLD and not record.marked and _can_open(version, OLD)
-        if record.head == OLD or moves:
-            token = NEW if moves else record.token
-            yield "reseal", Write(record.change, NEW, token, brings_token=moves, marked=record.marked, asked=False)
+        moves = record.token == OLD_DOMAIN_KEY and not record.marked and _can_open(version, OLD_DOMAIN_KEY)
+        if record.head == OLD_DOMAIN_KEY or moves:
+            token = NEW_DOMAIN_KEY if moves else record.token
+            yield (
+                "reseal",
+                Write(record.change, NEW_DOMAIN_KEY, token, brings_token=moves, marked=record.marked, asked=False),
+            )
 
 
 def _can_open(version: int, under: int) -> bool:
-    return version == WITH_NEW or under == (OLD if version == BEGUN else NEW)
+    return version == WITH_NEW or under == (OLD_DOMAIN_KEY if version == BEGUN else NEW_DOMAIN_KEY)
 
 
 def _needs_rewrap(record: Record | None) -> bool:
     """Whether a record still has to be moved off the old domain key."""
-    return record is not None and (record.head == OLD or (record.token == OLD and not record.marked))
+    return record is not None and (
+        record.head == OLD_DOMAIN_KEY or (record.token == OLD_DOMAIN_KEY and not record.marked)
+    )

@@ -7,8 +7,8 @@ import pytest
 
 from tests.effort import choose_repetitions
 from tests.model.explorer import InvariantViolation, explore
-from tests.model.no_fork import Abandon, Case, Guards, NoForkModel, Token
-from tests.model.no_freeze import Frozen, drive_to_agreement
+from tests.model.no_fork import Abandonment, Case, Guards, NoForkModel, Token
+from tests.model.no_freeze import DomainBlockedError, drive_to_agreement
 
 KEY: Final = Token("key", "ABC")
 OTHER_KEY: Final = Token("other-key", "ABC")
@@ -16,29 +16,35 @@ WITHOUT_B: Final = Token("without-B", "AC")
 WITHOUT_C: Final = Token("without-C", "AB")
 WITH_D: Final = Token("with-D", "ABCD")
 ONLY_A: Final = Token("only-A", "A", lost="BC")
-UNASKED: Final = Token("unasked", "ABC", signatures=1, offered=False)
-HALF_SIGNED: Final = Token("half-signed", "ABC", signatures=1)
-UNSIGNED: Final = Token("unsigned", "AB", signatures=0)
-EITHER: Final = (Abandon(0), Abandon(1))
+UNREQUESTED_TOKEN: Final = Token("unasked", "ABC", signatures=1, offered=False)
+HALF_SIGNED_TOKEN: Final = Token("half-signed", "ABC", signatures=1)
+UNSIGNED_TOKEN: Final = Token("unsigned", "AB", signatures=0)
+BOTH_ABANDONMENTS: Final = (Abandonment(0), Abandonment(1))
 
 CASES: Final = {
-    "removals": Case("ABC", (WITHOUT_B, WITHOUT_C), EITHER),
-    "two modules": Case("AB", (Token("without-A", "B"), Token("without-B", "A")), EITHER),
-    "newcomer": Case("ABC", (KEY, WITH_D), (Abandon(1),), destroyed="D"),
-    "signatures": Case("ABC", (HALF_SIGNED, UNSIGNED, UNASKED), (Abandon(0),)),
+    "removals": Case("ABC", (WITHOUT_B, WITHOUT_C), BOTH_ABANDONMENTS),
+    "two modules": Case("AB", (Token("without-A", "B"), Token("without-B", "A")), BOTH_ABANDONMENTS),
+    "newcomer": Case("ABC", (KEY, WITH_D), (Abandonment(1),), destroyed="D"),
+    "signatures": Case("ABC", (HALF_SIGNED_TOKEN, UNSIGNED_TOKEN, UNREQUESTED_TOKEN), (Abandonment(0),)),
 }
 """Small enough for every run; some thousand states in all."""
 
-LARGE: Final = {
-    "key or removal": Case("ABC", (KEY, WITHOUT_C), (Abandon(0), Abandon(0, "C"), Abandon(1)), destroyed="C"),
-    "recovery": Case("ABC", (KEY, ONLY_A), (Abandon(0), Abandon(0, "C"), Abandon(1)), destroyed="C"),
-    "newcomer or key": Case("ABC", (KEY, WITH_D), EITHER),
-    "three tokens": Case("ABC", (KEY, WITHOUT_C, ONLY_A), (Abandon(0), Abandon(0, "C"), Abandon(1)), destroyed="C"),
-    "lost newcomer": Case("ABC", (KEY, WITH_D), (Abandon(1), Abandon(1, "C"), Abandon(1, "D")), destroyed="CD"),
+LARGE_CASES: Final = {
+    "key or removal": Case(
+        "ABC", (KEY, WITHOUT_C), (Abandonment(0), Abandonment(0, "C"), Abandonment(1)), destroyed="C"
+    ),
+    "recovery": Case("ABC", (KEY, ONLY_A), (Abandonment(0), Abandonment(0, "C"), Abandonment(1)), destroyed="C"),
+    "newcomer or key": Case("ABC", (KEY, WITH_D), BOTH_ABANDONMENTS),
+    "three tokens": Case(
+        "ABC", (KEY, WITHOUT_C, ONLY_A), (Abandonment(0), Abandonment(0, "C"), Abandonment(1)), destroyed="C"
+    ),
+    "lost newcomer": Case(
+        "ABC", (KEY, WITH_D), (Abandonment(1), Abandonment(1, "C"), Abandonment(1, "D")), destroyed="CD"
+    ),
 }
 """The first ones are small enough for every run too; a soak explores all."""
 
-CAUGHT: Final = {
+CASE_BY_NECESSARY_RULE: Final = {
     "quorum_for_promises": "signatures",
     "one_promise": "removals",
     "released_is_never_promised": "removals",
@@ -59,42 +65,42 @@ CAUGHT: Final = {
 }
 """Where each rule is missed."""
 
-SECOND_LOCKS: Final = {"dead_is_refused", "own_promise"}
+REDUNDANT_RULES: Final = {"dead_is_refused", "own_promise"}
 
 
-def explored_states(case: Case, limit: int) -> int:
+def explore_and_count_states(case: Case, limit: int) -> int:
     """Return the number of reachable states; raises if an invariant is violated or no change can be installed."""
     explored = explore(NoForkModel(case), limit)
     for state in explored.reached:
         try:
             drive_to_agreement(case, state)
-        except Frozen as frozen:
+        except DomainBlockedError as frozen:
             raise InvariantViolation(str(frozen), explored.trace(state)) from frozen
     return len(explored.reached)
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_no_order_of_actions_forks_or_blocks_a_small_domain(name: str) -> None:
-    assert explored_states(CASES[name], 5_000) > 300
+    assert explore_and_count_states(CASES[name], 5_000) > 300
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [*LARGE][: choose_repetitions(2, len(LARGE))])
+@pytest.mark.parametrize("name", [*LARGE_CASES][: choose_repetitions(2, len(LARGE_CASES))])
 def test_no_order_of_actions_forks_or_blocks_a_large_domain(name: str) -> None:
-    assert explored_states(LARGE[name], 500_000) > 10_000
+    assert explore_and_count_states(LARGE_CASES[name], 500_000) > 10_000
 
 
 def test_every_rule_is_tested() -> None:
     """As necessary or as redundant."""
-    assert CAUGHT.keys() | SECOND_LOCKS == {rule.name for rule in fields(Guards)}
+    assert CASE_BY_NECESSARY_RULE.keys() | REDUNDANT_RULES == {rule.name for rule in fields(Guards)}
 
 
-@pytest.mark.parametrize("rule", CAUGHT)
+@pytest.mark.parametrize("rule", CASE_BY_NECESSARY_RULE)
 def test_every_rule_is_necessary(rule: str) -> None:
     """Without it the domain forks or blocks. So the model can detect both."""
-    case = (CASES | LARGE)[CAUGHT[rule]]
+    case = (CASES | LARGE_CASES)[CASE_BY_NECESSARY_RULE[rule]]
     with pytest.raises(InvariantViolation) as breach:
-        explored_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
+        explore_and_count_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
     assert len(breach.value.trace) <= 13
 
 
@@ -102,8 +108,8 @@ def test_every_rule_is_necessary(rule: str) -> None:
 @pytest.mark.parametrize("name", ["removals", "key or removal", "recovery"][: choose_repetitions(1, 3)])
 def test_redundant_rules_change_nothing(name: str) -> None:
     """Members refuse more than the protocol requires; nothing may rely on these rules alone."""
-    without = replace(Guards(), **dict.fromkeys(SECOND_LOCKS, False))
-    assert explored_states(replace((CASES | LARGE)[name], guards=without), 60_000) > 300
+    without = replace(Guards(), **dict.fromkeys(REDUNDANT_RULES, False))
+    assert explore_and_count_states(replace((CASES | LARGE_CASES)[name], guards=without), 60_000) > 300
 
 
 def test_restoring_one_disk_is_safe_without_abandonment_if_quorums_overlap_twice() -> None:
@@ -112,7 +118,10 @@ def test_restoring_one_disk_is_safe_without_abandonment_if_quorums_overlap_twice
 
 @pytest.mark.parametrize(
     "case",
-    [Case("ABC", (WITHOUT_B, WITHOUT_C), restored="A"), Case("ABC", (KEY, OTHER_KEY), (Abandon(0),), restored="ABC")],
+    [
+        Case("ABC", (WITHOUT_B, WITHOUT_C), restored="A"),
+        Case("ABC", (KEY, OTHER_KEY), (Abandonment(0),), restored="ABC"),
+    ],
     ids=["promisers meet in the restored one alone", "it releases what it had installed"],
 )
 def test_restoring_one_disk_can_fork_the_domain_otherwise(case: Case) -> None:

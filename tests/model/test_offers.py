@@ -9,7 +9,7 @@ from tests.effort import choose_repetitions
 from tests.model.explorer import InvariantViolation, explore
 from tests.model.offers import Bounds, Guards, OffersModel
 
-CAUGHT: Final = {
+VIOLATION_BY_REMOVED_RULES: Final = {
     ("drop_is_sealed_to_offers",): "a dropped domain key opens",
     ("offer_is_for_one_change",): "a dropped domain key opens",
     ("former_key_is_destroyed",): "a dropped domain key opens",
@@ -19,7 +19,7 @@ CAUGHT: Final = {
 """What goes wrong without a rule; the last two stand in for one another."""
 
 
-def without(*rules: str) -> OffersModel:
+def make_model_without_rules(*rules: str) -> OffersModel:
     """Return the model without some rules."""
     return OffersModel(Bounds(guards=replace(Guards(), **dict.fromkeys(rules, False))))
 
@@ -34,15 +34,15 @@ def test_no_module_reopens_a_dropped_domain_key(bounds: Bounds) -> None:
     assert any(not state.line[-1].has for state in ends)
 
 
-@pytest.mark.parametrize("rules", CAUGHT, ids=" and ".join)
+@pytest.mark.parametrize("rules", VIOLATION_BY_REMOVED_RULES, ids=" and ".join)
 def test_every_rule_is_necessary(rules: tuple[str, ...]) -> None:
     """Without it a module reopens a dropped key, or cannot open a token that it promised."""
-    with pytest.raises(InvariantViolation, match=CAUGHT[rules]):
-        explore(without(*rules), 200_000)
+    with pytest.raises(InvariantViolation, match=VIOLATION_BY_REMOVED_RULES[rules]):
+        explore(make_model_without_rules(*rules), 200_000)
 
 
 def test_every_rule_is_tested() -> None:
-    assert {rule for rules in CAUGHT for rule in rules} == {rule.name for rule in fields(Guards)}
+    assert {rule for rules in VIOLATION_BY_REMOVED_RULES for rule in rules} == {rule.name for rule in fields(Guards)}
 
 
 def test_restoring_a_disk_with_its_root_slot_reopens_a_dropped_key() -> None:

@@ -12,7 +12,7 @@ from tests.model.rotation import Bounds, Guards, RotationModel
 WITHOUT_BACKUPS: Final = Bounds(backups=0)
 WITH_BACKUPS: Final = Bounds()
 
-CAUGHT: Final = {
+BOUNDS_BY_REMOVED_RULES: Final = {
     ("fence_closes",): WITHOUT_BACKUPS,
     ("fence_sees_what_stays",): WITHOUT_BACKUPS,
     ("compare_and_swap",): WITHOUT_BACKUPS,
@@ -22,7 +22,7 @@ CAUGHT: Final = {
 """Where rules are missed. The last count before a drop and the order of fence and list stand in for one another."""
 
 
-def without(bounds: Bounds, *rules: str) -> RotationModel:
+def make_model_without_rules(bounds: Bounds, *rules: str) -> RotationModel:
     """Return the model without some rules."""
     return RotationModel(replace(bounds, guards=replace(Guards(), **dict.fromkeys(rules, False))))
 
@@ -32,8 +32,8 @@ def test_a_rotation_loses_no_acknowledged_key_and_can_always_finish() -> None:
     model = RotationModel(WITHOUT_BACKUPS)
     explored = explore(model, 10_000)
     assert len(explored.reached) > 2_000
-    assert find_stuck_state(model, explored, model.done) is None
-    assert {"add", "admit", "fence", "reseal", "none-left", "retire", "drop"} <= explored.actions()
+    assert find_stuck_state(model, explored, model.is_complete) is None
+    assert {"add", "admit", "fence", "reseal", "none-left", "retire", "drop"} <= explored.list_action_kinds()
 
 
 @pytest.mark.slow
@@ -42,17 +42,17 @@ def test_restoring_the_newest_backup_at_any_time_loses_no_acknowledged_key() -> 
     assert len(explore(RotationModel(bounds), 300_000).reached) > 50_000
 
 
-@pytest.mark.parametrize("rules", CAUGHT, ids=" and ".join)
+@pytest.mark.parametrize("rules", BOUNDS_BY_REMOVED_RULES, ids=" and ".join)
 def test_every_rule_is_necessary(rules: tuple[str, ...]) -> None:
     """Without it a key or a change is lost."""
     with pytest.raises(InvariantViolation, match=r"unreadable|undone"):
-        explore(without(CAUGHT[rules], *rules), 60_000)
+        explore(make_model_without_rules(BOUNDS_BY_REMOVED_RULES[rules], *rules), 60_000)
 
 
 def test_every_rule_is_tested() -> None:
-    assert {rule for rules in CAUGHT for rule in rules} == {rule.name for rule in fields(Guards)}
+    assert {rule for rules in BOUNDS_BY_REMOVED_RULES for rule in rules} == {rule.name for rule in fields(Guards)}
 
 
 @pytest.mark.parametrize("rule", ["fence_before_listing", "count_before_drop"])
 def test_either_of_two_redundant_rules_is_enough(rule: str) -> None:
-    assert len(explore(without(WITHOUT_BACKUPS, rule), 10_000).reached) > 2_000
+    assert len(explore(make_model_without_rules(WITHOUT_BACKUPS, rule), 10_000).reached) > 2_000

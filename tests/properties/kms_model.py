@@ -78,7 +78,7 @@ class BrokenConstraint:
 ABSENT = object()
 """The value of a member that is left out."""
 
-ELEMENT = "1.member"
+FIRST_ELEMENT_PATH_STEP = "1.member"
 """The step of a path from a list to its first element."""
 
 Draw = Callable[[st.SearchStrategy[Value]], Value]
@@ -131,20 +131,20 @@ def serialize_request(operation: OperationModel, parameters: Mapping[str, Value]
     return encoded
 
 
-def lower_camel(name: str) -> str:
+def convert_to_lower_camel_case(name: str) -> str:
     """A member's name as the service's messages write it."""
     return name[0].lower() + name[1:]
 
 
-def broken_constraints(shape: Shape, path: tuple[str, ...] = ()) -> Iterator[BrokenConstraint]:
+def list_broken_constraints(shape: Shape, path: tuple[str, ...] = ()) -> Iterator[BrokenConstraint]:
     """Yield every constraint in a structure or a list of structures, with a value that violates only that."""
     if isinstance(shape, ListShape):
-        yield from broken_constraints(shape.member, (*path, ELEMENT))
+        yield from list_broken_constraints(shape.member, (*path, FIRST_ELEMENT_PATH_STEP))
     if not isinstance(shape, StructureShape):
         return
     for name, member in shape.members.items():
         here = (*path, name)
-        member_path = ".".join(map(lower_camel, here))
+        member_path = ".".join(map(convert_to_lower_camel_case, here))
         if name in shape.required_members:
             yield BrokenConstraint(
                 here, ABSENT, f"Value null at '{member_path}' failed to satisfy constraint: Member must not be null"
@@ -160,7 +160,7 @@ def broken_constraints(shape: Shape, path: tuple[str, ...] = ()) -> Iterator[Bro
             for value, _ in list_violations(member.member):
                 whole = f"Value '[{value}]' at '{member_path}' failed to satisfy constraint"
                 yield BrokenConstraint(here, [value], f"{whole}: Member must satisfy constraint: [{demands}]")
-        yield from broken_constraints(member, here)
+        yield from list_broken_constraints(member, here)
 
 
 def quote_value(shape: Shape, value: Value) -> str:

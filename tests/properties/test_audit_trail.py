@@ -24,17 +24,17 @@ from keystead.errors import Refusal
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.audit_trails import make_audit_block
-from tests.simulators.parties import module
+from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
 
-SIGNING = module("module-1").signing
+SIGNING_KEY = make_module_identity("module-1").signing
 
 
-def parts() -> list[bytes]:
+def make_audit_files() -> list[bytes]:
     """Return a completely signed trail of two parts."""
     log = MemoryLog()
     for first in (1, 3):
-        trail = AuditTrail(log, SIGNING)
+        trail = AuditTrail(log, SIGNING_KEY)
         trail.record(make_audit_block(first))
         trail.sign()
         trail.record(make_audit_block(first + 1))
@@ -42,7 +42,7 @@ def parts() -> list[bytes]:
     return [log.read(1), log.read(2)]
 
 
-WHOLE = parts()
+INTACT_AUDIT_FILES = make_audit_files()
 short = st.text(max_size=9)
 anything = st.recursive(
     st.none() | st.integers(-(2**63), 2**64 - 1) | st.binary(max_size=40) | short,
@@ -73,7 +73,7 @@ frames = st.builds(
 """Blocks in the right form, with any names, and places that are there or not."""
 
 
-def trouble(*changed: bytes) -> str:
+def find_trail_problem(*changed: bytes) -> str:
     """Return the problem found in a trail with these parts."""
     with tempfile.TemporaryDirectory() as folder:
         for number, part in enumerate(changed, 1):
@@ -86,33 +86,33 @@ def trouble(*changed: bytes) -> str:
 
 def test_an_unchanged_trail_is_valid() -> None:
     """Otherwise the next tests would show nothing."""
-    assert trouble(*WHOLE) == ""
+    assert find_trail_problem(*INTACT_AUDIT_FILES) == ""
 
 
 @given(st.integers(0, 1), st.data(), st.integers(1, 255))
 def test_a_changed_byte_is_detected(number: int, data: st.DataObject, change: int) -> None:
     """In content, length, digest or signature of any part."""
-    changed = [bytearray(part) for part in WHOLE]
-    changed[number][data.draw(st.integers(0, len(WHOLE[number]) - 1))] ^= change
-    assert trouble(*map(bytes, changed))
+    changed = [bytearray(part) for part in INTACT_AUDIT_FILES]
+    changed[number][data.draw(st.integers(0, len(INTACT_AUDIT_FILES[number]) - 1))] ^= change
+    assert find_trail_problem(*map(bytes, changed))
 
 
-@given(strange=st.binary(max_size=300), place=st.integers(0, len(WHOLE[0])), replaces=st.booleans())
+@given(strange=st.binary(max_size=300), place=st.integers(0, len(INTACT_AUDIT_FILES[0])), replaces=st.booleans())
 def test_inserted_or_overwritten_bytes_are_detected(strange: bytes, place: int, *, replaces: bool) -> None:
     """Except after the last block."""
     end = place + len(strange) if replaces else place
-    changed = WHOLE[0][:place] + strange + WHOLE[0][end:]
-    assert changed.startswith(WHOLE[0]) or trouble(changed, WHOLE[1])
+    changed = INTACT_AUDIT_FILES[0][:place] + strange + INTACT_AUDIT_FILES[0][end:]
+    assert changed.startswith(INTACT_AUDIT_FILES[0]) or find_trail_problem(changed, INTACT_AUDIT_FILES[1])
 
 
 @given(st.lists(anything | frames, max_size=3))
 def test_correctly_linked_blocks_with_any_content_are_read_or_refused(contents: list[object]) -> None:
     """An error is always typed."""
-    public = SIGNING.public_key
+    public = SIGNING_KEY.public_key
     part, digest = encode_block(
         ModuleAuditFileHeader(1, public.ed25519, public.mldsa65, 1, 0, INITIAL_CHAIN_DIGEST),
         INITIAL_CHAIN_DIGEST,
-        SIGNING.derive_mac(DomainSeparationLabel.AUDIT_TRAIL_TAG),
+        SIGNING_KEY.derive_mac(DomainSeparationLabel.AUDIT_TRAIL_TAG),
     )
     for one in contents:
         content = msgpack.encode(one)

@@ -11,9 +11,9 @@ from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
 from keystead.core.policy.request import EvaluationRequest, RequestContext
 from keystead.errors import ServiceError
-from tests.properties.test_policy import CONTEXTS, KEYS, WORLD, Grants
+from tests.properties.test_policy import CONTEXTS, EVALUATION_INPUTS, KEYS, Grants
 from tests.simulators.operations import SimulatedService
-from tests.unit.core.policy.world import Json, describe_decision, key_policy, statement
+from tests.unit.core.policy.world import Json, describe_decision, make_key_policy, make_statement
 
 LEVELS = st.sampled_from(["free", "secret"])
 REQUESTS = st.tuples(st.integers(0, 1), st.dictionaries(st.sampled_from(["level", "place"]), LEVELS))
@@ -23,15 +23,19 @@ POLICIES = st.lists(CONDITIONS, min_size=1, max_size=3).map(
         {
             "Version": "2012-10-17",
             "Statement": [
-                statement(),
-                *(statement("Deny", Action="kms:Encrypt", Condition={"StringEquals": one}) for one in denied if one),
+                make_statement(),
+                *(
+                    make_statement("Deny", Action="kms:Encrypt", Condition={"StringEquals": one})
+                    for one in denied
+                    if one
+                ),
             ],
         }
     )
 )
 
 
-@given(*WORLD, CONTEXTS)
+@given(*EVALUATION_INPUTS, CONTEXTS)
 def test_a_decision_depends_only_on_the_values_that_were_read(
     written: list[Json],
     asked: EvaluationRequest,
@@ -41,7 +45,7 @@ def test_a_decision_depends_only_on_the_values_that_were_read(
 ) -> None:
     """With other values of everything else, it is the same."""
     context = {key: asked.context.get(key, ()) for key in {key.lower() for key in KEYS}}
-    policy = key_policy(*written)
+    policy = make_key_policy(*written)
 
     def decided(values: dict[str, ConditionValue]) -> tuple[str, set[str]]:
         request_context = RequestContext(lambda: values)

@@ -21,32 +21,32 @@ from tests.properties.kms_model import (
     OPERATIONS,
     Value,
     apply_violation,
-    broken_constraints,
     get_input_shape,
+    list_broken_constraints,
     serialize_request,
     valid_values,
 )
 
-TYPED = {"SerializationException", "ValidationException", "RequestEntityTooLargeException"}
+DECODING_ERROR_NAMES = {"SerializationException", "ValidationException", "RequestEntityTooLargeException"}
 operations = pytest.mark.parametrize("name", sorted(OPERATIONS))
 few = settings(max_examples=choose_repetitions(10, 250))  # for each operation
 
 
-def built(shape: Shape, value: Value) -> Value:
+def convert_to_shape(shape: Shape, value: Value) -> Value:
     """Convert botocore's dictionaries into our structures."""
     match shape:
         case StructureShape():
-            members = {xform_name(name): built(shape.members[name], each) for name, each in value.items()}
+            members = {xform_name(name): convert_to_shape(shape.members[name], each) for name, each in value.items()}
             return getattr(shapes, shape.name)(**members)
         case ListShape():
-            return [built(shape.member, each) for each in value]
+            return [convert_to_shape(shape.member, each) for each in value]
         case MapShape():
             return dict(value)
         case _:
             return value.timestamp() if isinstance(value, datetime) else value
 
 
-def outcome(operation: str, octets: bytes, *, precisely: bool) -> model.Shape | tuple[str, str | None]:
+def decode_or_describe_error(operation: str, octets: bytes, *, precisely: bool) -> model.Shape | tuple[str, str | None]:
     """The request, or the name and message of the error."""
     try:
         return (
@@ -66,18 +66,18 @@ def test_a_request_from_botocore_decodes_to_its_parameters(name: str, data: st.D
     shape = get_input_shape(name)
     parameters = data.draw(valid_values(shape))
     octets = serialize_request(OPERATIONS[name], parameters)
-    assert decode_request(name, octets) == built(shape, parameters)
-    assert decode_strictly(shapes.OPERATIONS[name].input, octets) == built(shape, parameters)
+    assert decode_request(name, octets) == convert_to_shape(shape, parameters)
+    assert decode_strictly(shapes.OPERATIONS[name].input, octets) == convert_to_shape(shape, parameters)
 
 
 @pytest.mark.parametrize(
-    "name", [name for name in sorted(OPERATIONS) if list(broken_constraints(get_input_shape(name)))]
+    "name", [name for name in sorted(OPERATIONS) if list(list_broken_constraints(get_input_shape(name)))]
 )
 @few
 @given(data=st.data())
 def test_the_error_names_only_the_violated_constraint(name: str, data: st.DataObject) -> None:
     shape = get_input_shape(name)
-    breakage = data.draw(st.sampled_from(list(broken_constraints(shape))))
+    breakage = data.draw(st.sampled_from(list(list_broken_constraints(shape))))
     parameters = apply_violation(data.draw(valid_values(shape)), shape, breakage, data.draw)
     with pytest.raises(ServiceError) as refused:
         decode_request(name, serialize_request(OPERATIONS[name], parameters))
@@ -92,7 +92,7 @@ def test_botocore_decodes_every_member_of_an_answer(name: str, data: st.DataObje
     shape = OPERATIONS[name].output_shape
     assert shape is not None
     members: Mapping[str, Value] = data.draw(valid_values(shape))
-    answer = {"status_code": 200, "headers": {}, "body": encode_response_body(built(shape, members))}
+    answer = {"status_code": 200, "headers": {}, "body": encode_response_body(convert_to_shape(shape, members))}
     parsed = create_parser("json").parse(answer, shape)
     del parsed["ResponseMetadata"]
     assert parsed == members
@@ -105,22 +105,26 @@ SCALARS = (
 TREES = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(NAMES | st.text(), inner), max_leaves=8)
 JSON = st.builds(lambda tree, ascii_only: json.dumps(tree, ensure_ascii=ascii_only), TREES, st.booleans())
 BODIES = st.binary() | JSON.map(lambda text: text.encode(errors="surrogatepass"))
-SOME = st.sampled_from(["Encrypt", "Decrypt", "ListKeys", "GenerateDataKey", "CreateKey", "ImportKeyMaterial"])
+SAMPLE_OPERATIONS = st.sampled_from(
+    ["Encrypt", "Decrypt", "ListKeys", "GenerateDataKey", "CreateKey", "ImportKeyMaterial"]
+)
 
 
-@given(operation=SOME, octets=BODIES)
+@given(operation=SAMPLE_OPERATIONS, octets=BODIES)
 def test_any_bytes_give_a_request_or_a_typed_error(operation: str, octets: bytes) -> None:
     """Both decoders agree."""
-    result = outcome(operation, octets, precisely=False)
-    assert isinstance(result, model.Shape) or result[0] in TYPED
-    assert result == outcome(operation, octets, precisely=True)
+    result = decode_or_describe_error(operation, octets, precisely=False)
+    assert isinstance(result, model.Shape) or result[0] in DECODING_ERROR_NAMES
+    assert result == decode_or_describe_error(operation, octets, precisely=True)
 
 
-@given(data=st.data(), operation=SOME)
+@given(data=st.data(), operation=SAMPLE_OPERATIONS)
 def test_both_decoders_agree_on_damaged_requests(data: st.DataObject, operation: str) -> None:
     octets = bytearray(serialize_request(OPERATIONS[operation], data.draw(valid_values(get_input_shape(operation)))))
     for _ in range(data.draw(st.integers(1, 3))):
         octets[data.draw(st.integers(0, len(octets) - 1))] = data.draw(
             st.sampled_from(b'"\\={}[]:,nu0Az\x00\x80\xed\xff')
         )
-    assert outcome(operation, bytes(octets), precisely=False) == outcome(operation, bytes(octets), precisely=True)
+    assert decode_or_describe_error(operation, bytes(octets), precisely=False) == decode_or_describe_error(
+        operation, bytes(octets), precisely=True
+    )

@@ -30,23 +30,23 @@ from keystead.core.domain.change_request import (
     RetireDomainKey,
 )
 from keystead.core.domain.state import DomainKeyStatus
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.hostile_coordinator import AdversarialDomain, TokenHistory
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.simulators.modules import ModuleDomain, ModuleHost
-from tests.simulators.quick_signatures import quick_signatures
+from tests.simulators.quick_signatures import use_quick_signatures
 
-TOGETHER: Final = 10
+HISTORIES_PER_TEST: Final = 10
 """How many histories one test tells, so that several processes share the work."""
 HOSTS: Final = st.integers(0, 3)
-SOME: Final = st.sets(HOSTS, min_size=1).map(sorted)
+HOST_SUBSETS: Final = st.sets(HOSTS, min_size=1).map(sorted)
 TOKENS: Final = st.integers(0, 2)
 CHANGES: Final = st.sampled_from(("add", "remove", "join", "retire", "reinstate", "drop"))
 
 
 @pytest.fixture(autouse=True, scope="module")
-def _quickly() -> Iterator[None]:
-    with quick_signatures():
+def _fast_signatures() -> Iterator[None]:
+    with use_quick_signatures():
         yield
 
 
@@ -56,7 +56,7 @@ class HostileCoordinator(RuleBasedStateMachine):
     kind: type[ModuleDomain] = ModuleDomain
 
     @initialize()
-    def found(self) -> None:
+    def set_up_domain(self) -> None:
         """Found the domain, and start a module that is not a member yet."""
         self.life = AdversarialDomain(kind=self.kind)
         self.life.join("newcomer")
@@ -64,68 +64,68 @@ class HostileCoordinator(RuleBasedStateMachine):
     @rule(host=HOSTS, change=CHANGES, whom=HOSTS)
     def sign(self, host: int, change: str, whom: int) -> None:
         """Have a quorum sign a request, and a module make the token."""
-        issuer = self._host(host)
-        self.life.propose(issuer, self._change(issuer, change, self._host(whom)))
+        issuer = self._get_host(host)
+        self.life.propose(issuer, self._make_change(issuer, change, self._get_host(whom)))
 
     @rule(host=HOSTS)
     def forge(self, host: int) -> None:
         """Request a token without a quorum."""
-        self.life.propose(self._host(host), AddDomainKey(), asked=False)
+        self.life.propose(self._get_host(host), AddDomainKey(), asked=False)
 
     @precondition(lambda self: self.life.tokens)
-    @rule(hosts=SOME, token=TOKENS)
+    @rule(hosts=HOST_SUBSETS, token=TOKENS)
     def promise(self, hosts: list[int], token: int) -> None:
         """Request promises, with proofs that an earlier one is void."""
-        known = self._token(token)
-        for one in map(self._host, hosts):
+        known = self._get_token(token)
+        for one in map(self._get_host, hosts):
             any(
                 self.life.promise(one, known, abandonment_proof)
-                for abandonment_proof in (*self.life.abandonment_proofs(one), None)
+                for abandonment_proof in (*self.life.list_abandonment_proofs(one), None)
             )
 
     @precondition(lambda self: self.life.tokens)
     @rule(token=TOKENS)
     def abandon(self, token: int) -> None:
         """Have a quorum abandon a token."""
-        self.life.abandon(self._token(token))
+        self.life.abandon(self._get_token(token))
 
     @precondition(lambda self: self.life.requests)
-    @rule(hosts=SOME, request=TOKENS)
+    @rule(hosts=HOST_SUBSETS, request=TOKENS)
     def release(self, hosts: list[int], request: int) -> None:
         """Request releases."""
         known, asked = self.life.requests[-1 - request % len(self.life.requests)]
-        for one in map(self._host, hosts):
+        for one in map(self._get_host, hosts):
             self.life.release(one, known, asked)
 
     @precondition(lambda self: self.life.tokens)
-    @rule(hosts=SOME, token=TOKENS)
+    @rule(hosts=HOST_SUBSETS, token=TOKENS)
     def install(self, hosts: list[int], token: int) -> None:
         """Send promised tokens to some modules."""
-        known = self._token(token)
-        for one in map(self._host, hosts):
+        known = self._get_token(token)
+        for one in map(self._get_host, hosts):
             self.life.install(one, known)
 
     @precondition(lambda self: self.life.tokens)
-    @rule(hosts=SOME, token=TOKENS)
+    @rule(hosts=HOST_SUBSETS, token=TOKENS)
     def export_random_key(self, hosts: list[int], token: int) -> None:
         """Request the keys of a token for each module that has installed it, and deliver them."""
-        known = self._token(token)
-        for one in map(self._host, hosts):
+        known = self._get_token(token)
+        for one in map(self._get_host, hosts):
             self.life.export_random_key(one, known)
-            self.life.serve(one, known)
+            self.life.send_domain_keys(one, known)
 
     @precondition(lambda self: self.life.tokens)
-    @rule(hosts=SOME, token=TOKENS, place=st.integers(0, 10_000))
+    @rule(hosts=HOST_SUBSETS, token=TOKENS, place=st.integers(0, 10_000))
     def send_altered(self, hosts: list[int], token: int, place: int) -> None:
         """Send a token with one changed byte."""
-        for one in map(self._host, hosts):
-            self.life.send_altered(one, self._token(token), place)
+        for one in map(self._get_host, hosts):
+            self.life.send_altered(one, self._get_token(token), place)
 
     @rule(host=HOSTS, change=CHANGES, whom=HOSTS)
     def change(self, host: int, change: str, whom: int) -> None:
         """Install a change as an honest coordinator does, as far as possible."""
-        issuer = self._host(host)
-        asked = self._change(issuer, change, self._host(whom))
+        issuer = self._get_host(host)
+        asked = self._make_change(issuer, change, self._get_host(whom))
         if (known := self.life.propose(issuer, asked)) is not None:
             self.life.domain.clock.time += known.predecessor.parameters.retirement_ms
             self.promise([0, 1, 2, 3], 0)
@@ -136,38 +136,38 @@ class HostileCoordinator(RuleBasedStateMachine):
     def crash(self, host: int, write: int) -> None:
         """Kill a module now, or cut its power during one of its next writes; it restarts."""
         if write:
-            self._host(host).disk.cut_power_at(write)
+            self._get_host(host).disk.cut_power_at(write)
         else:
-            self._host(host).start()
+            self._get_host(host).start()
 
     @precondition(lambda self: self.life.destroyed is None)
     @rule(host=st.integers(1, 3))
     def destroy(self, host: int) -> None:
         """Destroy a module for good, once per history, unless only that module has the domain keys."""
-        destroyed = self._host(host)
-        if any(one.module.membership.installed_domain.keys for one in self.life.living if one is not destroyed):
+        destroyed = self._get_host(host)
+        if any(one.module.membership.installed_domain.keys for one in self.life.living_hosts if one is not destroyed):
             self.life.destroyed = destroyed
 
     @invariant()
-    def one_history(self) -> None:
+    def check_single_history(self) -> None:
         """No two modules have different tokens of one version, and no version decreases."""
         self.life.check()
 
     def teardown(self) -> None:
         """An honest coordinator and a quorum can still install a change, and dropped keys stay inaccessible."""
         if hasattr(self, "life"):
-            for host in self.life.living:
+            for host in self.life.living_hosts:
                 host.disk.cut_power_at(1_000_000)
-            self.life.end()
+            self.life.drive_to_agreement()
             self.life.check_dropped_keys()
 
-    def _host(self, number: int) -> ModuleHost:
-        return self.life.living[number % len(self.life.living)]
+    def _get_host(self, number: int) -> ModuleHost:
+        return self.life.living_hosts[number % len(self.life.living_hosts)]
 
-    def _token(self, number: int) -> TokenHistory:
+    def _get_token(self, number: int) -> TokenHistory:
         return self.life.tokens[-1 - number % len(self.life.tokens)]
 
-    def _change(self, issuer: ModuleHost, change: str, whom: ModuleHost) -> DomainChange:
+    def _make_change(self, issuer: ModuleHost, change: str, whom: ModuleHost) -> DomainChange:
         state = issuer.module.membership.installed_domain.state
         old = state.domain_keys[0]
         match change:
@@ -180,13 +180,16 @@ class HostileCoordinator(RuleBasedStateMachine):
             case "reinstate":
                 return ReinstateDomainKey(old.id)
             case "drop" if old.status is DomainKeyStatus.RETIRED:
-                return DropDomainKey(old.id, self._offers(issuer, old.id), ())
+                return DropDomainKey(old.id, self._collect_proposed_sealing_keys(issuer, old.id), ())
             case _:
                 return AddDomainKey()
 
-    def _offers(self, issuer: ModuleHost, dropping: bytes) -> tuple[bytes, ...]:
+    def _collect_proposed_sealing_keys(self, issuer: ModuleHost, dropping: bytes) -> tuple[bytes, ...]:
         members = issuer.module.membership.installed_domain.state.members
-        made = {host.module.identity.id: self.life.offer(host, dropping) for host in self.life.living}
+        made = {
+            host.module.identity.id: self.life.request_proposed_sealing_key(host, dropping)
+            for host in self.life.living_hosts
+        }
         return tuple(offer for member in members if (offer := made.get(member.id)) is not None)
 
 
@@ -196,10 +199,10 @@ TestDomainLife.settings = settings(max_examples=6, stateful_step_count=40, deadl
 
 def run_histories(kind: type[HostileCoordinator], steps: int) -> None:
     """Run new random histories, and check the invariants after every step."""
-    with fresh_seed() as first:
+    with use_random_seed() as first:
         run_state_machine_as_test(
             seed(first)(type("Seeded", (kind,), {})),
-            settings=settings(max_examples=TOGETHER, stateful_step_count=steps, deadline=None, database=None),
+            settings=settings(max_examples=HISTORIES_PER_TEST, stateful_step_count=steps, deadline=None, database=None),
         )
 
 
@@ -209,10 +212,10 @@ def test_random_histories_keep_the_domain_consistent_and_able_to_change(_number:
     run_histories(HostileCoordinator, 60)
 
 
-def test_a_newcomer_follows_although_a_member_was_destroyed() -> None:
+def test_a_new_member_catches_up_although_a_member_was_destroyed() -> None:
     """That member will never say that it has the token which the newcomer needs first."""
     history = HostileCoordinator()
-    history.found()
+    history.set_up_domain()
     history.sign(host=0, change="add", whom=0)
     history.promise(hosts=[0, 1, 2], token=0)
     history.destroy(host=1)
@@ -222,10 +225,10 @@ def test_a_newcomer_follows_although_a_member_was_destroyed() -> None:
 
 
 @pytest.mark.parametrize("write", range(1, 5))
-def test_a_newcomer_follows_although_an_installation_was_not_heard_of(write: int) -> None:
+def test_a_new_member_catches_up_although_an_installation_was_never_confirmed(write: int) -> None:
     """The only member lost power before it answered, and went on to another token."""
     history = HostileCoordinator()
-    history.found()
+    history.set_up_domain()
     for founder in (0, 1):
         history.change(host=founder, change="remove", whom=founder)
     history.crash(host=2, write=write)
@@ -234,7 +237,7 @@ def test_a_newcomer_follows_although_an_installation_was_not_heard_of(write: int
     history.teardown()
 
 
-class WithoutRootSecrets(HostileCoordinator):
+class HostileCoordinatorWithMemorySecrets(HostileCoordinator):
     """The same with root secrets only in the modules' memory, from which they restore each other's."""
 
     kind = MemorySlotDomain
@@ -243,48 +246,54 @@ class WithoutRootSecrets(HostileCoordinator):
 @pytest.mark.slow
 @pytest.mark.parametrize("_number", range(choose_repetitions(1, 50)))
 def test_random_histories_without_root_secrets_on_disk(_number: int) -> None:
-    run_histories(WithoutRootSecrets, 40)
+    run_histories(HostileCoordinatorWithMemorySecrets, 40)
 
 
-def test_an_uninstalled_rival_of_a_drop_does_not_reveal_the_dropped_key() -> None:
+def test_an_uninstalled_token_competing_with_a_drop_does_not_reveal_the_dropped_key() -> None:
     """It was sealed to an offered key, which the module destroys once another offer is used."""
     life = AdversarialDomain()
-    one, other, _ = life.living
+    one, other, _ = life.living_hosts
     old = life.domain.state.newest_key_id
     for change in (AddDomainKey(), RetireDomainKey(old)):
-        _installed(life, life.propose(one, change))
+        _install_everywhere(life, life.propose(one, change))
     life.domain.clock.time += life.domain.state.parameters.retirement_ms
-    offer = life.offer(other)
+    offer = life.request_proposed_sealing_key(other)
     assert offer is not None
     assert life.propose(one, RenewSealingKey(offer)) is not None
-    offers = {host.module.identity.id: life.offer(host, old) or b"" for host in life.living}
+    offers = {
+        host.module.identity.id: life.request_proposed_sealing_key(host, old) or b"" for host in life.living_hosts
+    }
     drop = life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
-    _installed(life, drop)
+    _install_everywhere(life, drop)
     life.check_dropped_keys()
     assert "closed" in life.observed_actions
 
 
-def _installed(life: AdversarialDomain, known: TokenHistory | None) -> None:
+def _install_everywhere(life: AdversarialDomain, known: TokenHistory | None) -> None:
     assert known is not None
-    assert all(life.promise(host, known) for host in life.living)
-    assert all(life.install(host, known) for host in life.living)
+    assert all(life.promise(host, known) for host in life.living_hosts)
+    assert all(life.install(host, known) for host in life.living_hosts)
     life.check()
 
 
 def test_a_module_whose_admission_was_never_installed_gets_no_keys() -> None:
     """Its token contains no domain keys for it, and nobody sends them before the installation."""
     life = AdversarialDomain()
-    one, old = life.living[0], life.domain.state.newest_key_id
+    one, old = life.living_hosts[0], life.domain.state.newest_key_id
     newcomer = ModuleHost("newcomer", life.domain, 1)
     for change in (AddDomainKey(), RetireDomainKey(old)):
-        _installed(life, life.propose(one, change))
+        _install_everywhere(life, life.propose(one, change))
     never = life.propose(one, AddMember(newcomer.member))
     assert never is not None
-    assert not life.opens(newcomer, never)
+    assert not life.can_open_domain_keys(newcomer, never)
     life.domain.clock.time += life.domain.state.parameters.retirement_ms
-    offers = {host.module.identity.id: life.offer(host, old) or b"" for host in life.living}
-    _installed(life, life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ())))
-    assert not any(life.opens(host, never) for host in (*life.living, newcomer))
+    offers = {
+        host.module.identity.id: life.request_proposed_sealing_key(host, old) or b"" for host in life.living_hosts
+    }
+    _install_everywhere(
+        life, life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
+    )
+    assert not any(life.can_open_domain_keys(host, never) for host in (*life.living_hosts, newcomer))
     life.domain.hosts.append(newcomer)
     life.check_dropped_keys()
 
@@ -293,20 +302,20 @@ def test_a_new_member_gets_the_keys_once_both_sides_installed_its_admission() ->
     """From then on nobody can abandon the token."""
     life = AdversarialDomain()
     life.join("newcomer")
-    one, other, _, newcomer = life.living
+    one, other, _, newcomer = life.living_hosts
     known = life.propose(one, AddMember(newcomer.member))
     assert known is not None
-    assert all(life.promise(host, known) for host in life.living[:3])
+    assert all(life.promise(host, known) for host in life.living_hosts[:3])
     assert life.install(newcomer, known)
     assert not newcomer.module.is_in_service
     assert not life.export_random_key(one, known)  # it has not installed it itself
     assert life.install(one, known)
     known.statements, said = {other.module.identity.id: known.statements[one.module.identity.id]}, known.statements
     assert life.export_random_key(one, known)  # for itself: nobody else said anything
-    assert not life.serve(newcomer, known)
+    assert not life.send_domain_keys(newcomer, known)
     known.statements = said
     assert life.export_random_key(one, known)
-    assert life.serve(newcomer, known)
+    assert life.send_domain_keys(newcomer, known)
     newcomer.start()
     assert newcomer.module.is_in_service
     life.check()

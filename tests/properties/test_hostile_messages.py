@@ -109,7 +109,7 @@ class RecordingChannel:
         self.closed = True
 
 
-def in_virtual_time(story: Callable[[], Any]) -> None:
+def run_in_virtual_time(story: Callable[[], Any]) -> None:
     """Run a function on an event loop."""
 
     async def told() -> None:
@@ -119,7 +119,7 @@ def in_virtual_time(story: Callable[[], Any]) -> None:
     simulate(told)
 
 
-def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, RecordingChannel]:
+def make_authentication_connection(*, introduced: bool) -> tuple[ClientConnection, RecordingChannel]:
     """Return a connection of the authentication service to a front end, authenticated or not."""
     dice = SeededRandomness(1, "service")
     credentials: Any = SimpleNamespace(find=lambda *_: None)
@@ -135,18 +135,18 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
     channel = RecordingChannel()
     connection.on_channel_open(channel)
     if introduced:
-        connection.on_channel_message(introduction(FRONT_END, KEY, challenge_of(channel)))
+        connection.on_channel_message(make_challenge_response(FRONT_END, KEY, read_challenge(channel)))
     return connection, channel
 
 
-def challenge_of(channel: RecordingChannel) -> bytes:
+def read_challenge(channel: RecordingChannel) -> bytes:
     """Return the challenge that the service sent."""
     challenge = decode_message_to_front_end(channel.sent[0])
     assert isinstance(challenge, Challenge)
     return challenge.nonce
 
 
-def introduction(operator: Operator, key: OperatorKey, nonce: bytes) -> bytes:
+def make_challenge_response(operator: Operator, key: OperatorKey, nonce: bytes) -> bytes:
     """Return an operator's response to the challenge."""
     return encode(
         ChallengeResponse(operator.id, key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, nonce))
@@ -178,7 +178,7 @@ def test_a_decoder_returns_a_message_or_raises_its_error(decode: Callable[[bytes
 @given(st.lists(messages, max_size=4), st.booleans())
 def test_the_authentication_service_survives_any_message(sent: list[bytes], introduced: bool) -> None:  # noqa: FBT001 -- drawn
     """It answers or closes the channel."""
-    connection, channel = authentication_connection(introduced=introduced)
+    connection, channel = make_authentication_connection(introduced=introduced)
     for message in sent:
         connection.on_channel_message(message)
     assert channel.closed or len(channel.sent) <= 1 + len(sent)
@@ -186,7 +186,7 @@ def test_the_authentication_service_survives_any_message(sent: list[bytes], intr
 
 @given(st.lists(requests, max_size=4))
 def test_each_request_of_a_batch_gets_its_own_verdict(asked: list[AuthenticationRequest]) -> None:
-    connection, channel = authentication_connection(introduced=True)
+    connection, channel = make_authentication_connection(introduced=True)
     connection.on_channel_message(encode(AuthenticationBatch(7, tuple(asked))))
     verdicts = decode_message_to_front_end(channel.sent[-1])
     assert isinstance(verdicts, AuthenticationResultBatch)
@@ -203,20 +203,22 @@ def test_only_an_authenticated_front_end_is_answered() -> None:
         (COORDINATOR, OTHER_KEY, False, False),
         (STRANGER, STRANGER_KEY, False, False),
     ):
-        connection, channel = authentication_connection(introduced=False)
-        connection.on_channel_message(introduction(operator, key, bytes(32) if of_another else challenge_of(channel)))
+        connection, channel = make_authentication_connection(introduced=False)
+        connection.on_channel_message(
+            make_challenge_response(operator, key, bytes(32) if of_another else read_challenge(channel))
+        )
         assert channel.closed is not heard
-    connection, channel = authentication_connection(introduced=True)
-    connection.on_channel_message(introduction(FRONT_END, KEY, challenge_of(channel)))
+    connection, channel = make_authentication_connection(introduced=True)
+    connection.on_channel_message(make_challenge_response(FRONT_END, KEY, read_challenge(channel)))
     assert channel.closed
-    connection, channel = authentication_connection(introduced=False)
+    connection, channel = make_authentication_connection(introduced=False)
     connection.on_channel_message(encode(AuthenticationBatch(1, ())))
     assert channel.closed
 
 
 @given(st.binary(max_size=20) | st.just(bytes(FRONT_END.id)), st.binary(min_size=64, max_size=64) | st.binary())
 def test_an_invalid_signature_over_the_challenge_closes_the_channel(operator: bytes, signature: bytes) -> None:
-    connection, channel = authentication_connection(introduced=False)
+    connection, channel = make_authentication_connection(introduced=False)
     connection.on_channel_message(encode(ChallengeResponse(OperatorId(operator), signature)))
     assert channel.closed
 
@@ -241,8 +243,8 @@ def test_a_front_end_survives_any_answer_of_an_authentication_service(sent: list
             def on_channel_close(self) -> None:
                 pass
 
-        await network.of(service).listen("service", Speaker)
-        client = AuthenticationClient(network.of(front_end), "service", FRONT_END.id, KEY)
+        await network.make_node(service).listen("service", Speaker)
+        client = AuthenticationClient(network.make_node(front_end), "service", FRONT_END.id, KEY)
         running = asyncio.create_task(client.run())
         await asyncio.sleep(0.2)
         assert not running.done()
@@ -265,7 +267,7 @@ def test_the_coordinator_survives_any_message(sent: list[bytes]) -> None:
         assert channel.closed or all(map(is_request, sent))
         connection.on_channel_close()
 
-    in_virtual_time(story)
+    run_in_virtual_time(story)
 
 
 @given(st.lists(messages, max_size=8))
@@ -281,10 +283,10 @@ def test_the_escrow_of_root_secrets_survives_any_message(sent: list[bytes]) -> N
 
 
 @cache
-def archived_module() -> ArchivedModule:
+def make_archived_module() -> ArchivedModule:
     """Return a module with an audit trail of two parts."""
     module = ArchivedModule()
-    module.write_parts(2)
+    module.write_audit_files(2)
     return module
 
 
@@ -292,13 +294,13 @@ def archived_module() -> ArchivedModule:
 def test_a_module_answers_an_archiver_whatever_it_sends(sent: list[bytes]) -> None:
     """With a refusal, if it is not a valid request. The audit trail stays."""
     channel = RecordingChannel()
-    connection = archived_module().accept()
+    connection = make_archived_module().accept()
     connection.on_channel_open(channel)
     for message in sent:
         connection.on_channel_message(message)
     assert [archiving.RESPONSE_CODEC.decode(answer) for answer in channel.sent] if sent else not channel.sent
     assert len(channel.sent) == len(sent)
-    assert len(archived_module().host.log.files) == 2
+    assert len(make_archived_module().host.log.files) == 2
 
 
 def is_request(message: bytes) -> bool:
@@ -341,7 +343,7 @@ def test_a_stream_is_split_into_the_same_messages_however_it_arrives(sent: list[
             if not transport.closing:
                 channel.data_received(stream[place : place + size])
 
-    in_virtual_time(receive)
+    run_in_virtual_time(receive)
     assert heard.messages[: len(sent)] == sent[: len(heard.messages)]
     if int.from_bytes(rest[:4], "big") <= MAX_MESSAGE_BYTES:
         assert len(heard.messages) >= len(sent)
@@ -374,7 +376,7 @@ def test_a_link_takes_the_same_first_message_however_it_arrives(opening: bytes, 
             assert end.early_data == rest
         end.connection_lost(None)
 
-    in_virtual_time(receive)
+    run_in_virtual_time(receive)
 
 
 class FakeTransport(asyncio.Transport):

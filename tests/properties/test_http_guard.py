@@ -85,7 +85,7 @@ async def run_loop(number: int) -> None:
         await asyncio.sleep(0)
 
 
-async def served(pieces: Sequence[bytes], limits: HttpLimits = LIMITS) -> tuple[list[bytes], bytes]:
+async def serve_pieces(pieces: Sequence[bytes], limits: HttpLimits = LIMITS) -> tuple[list[bytes], bytes]:
     """Feed the pieces to a connection; return the bodies that the application received, and everything written."""
     bodies: list[bytes] = []
 
@@ -117,11 +117,11 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
 
 
 BODIES = st.binary(max_size=LIMITS.max_body_bytes)
-PLACES = st.lists(st.integers(0, 2000), max_size=12)
+SPLIT_OFFSETS = st.lists(st.integers(0, 2000), max_size=12)
 VALUES = st.text(st.characters(min_codepoint=0x21, max_codepoint=0x7E), max_size=20)
 
 
-def request(body: bytes, value: str, *, chunked: bool) -> bytes:
+def make_request(body: bytes, value: str, *, chunked: bool) -> bytes:
     """A well-formed request."""
     if chunked:
         framed = (b"%x\r\n%b\r\n" % (len(body), body) if body else b"") + b"0\r\n\r\n"
@@ -129,7 +129,7 @@ def request(body: bytes, value: str, *, chunked: bool) -> bytes:
     return f"POST / HTTP/1.1\r\nHost: a\r\nX: {value}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
 
 
-WELL_FORMED = st.builds(request, BODIES, VALUES, chunked=st.booleans())
+WELL_FORMED_REQUESTS = st.builds(make_request, BODIES, VALUES, chunked=st.booleans())
 FRAGMENTS = st.sampled_from(
     [
         *(
@@ -157,32 +157,35 @@ FRAGMENTS = st.sampled_from(
 )
 STREAMS = st.one_of(
     st.binary(max_size=600),
-    st.lists(st.one_of(FRAGMENTS, WELL_FORMED, st.binary(max_size=4)), max_size=14).map(b"".join),
+    st.lists(st.one_of(FRAGMENTS, WELL_FORMED_REQUESTS, st.binary(max_size=4)), max_size=14).map(b"".join),
 )
 
 
 @given(
     st.lists(
         st.builds(
-            lambda body, value, chunked: (body, request(body, value, chunked=chunked)), BODIES, VALUES, st.booleans()
+            lambda body, value, chunked: (body, make_request(body, value, chunked=chunked)),
+            BODIES,
+            VALUES,
+            st.booleans(),
         ),
         min_size=1,
         max_size=4,
     ),
-    PLACES,
+    SPLIT_OFFSETS,
 )
 def test_the_application_gets_whole_bodies_however_requests_are_split(
     requests: list[tuple[bytes, bytes]], places: list[int]
 ) -> None:
-    bodies, written = asyncio.run(served(cut(b"".join(each for _, each in requests), places)))
+    bodies, written = asyncio.run(serve_pieces(cut(b"".join(each for _, each in requests), places)))
     assert bodies == [body for body, _ in requests]
     assert written.count(b"HTTP/1.1 200 OK") == len(requests)
 
 
-@given(STREAMS, PLACES)
+@given(STREAMS, SPLIT_OFFSETS)
 def test_any_bytes_are_answered_or_refused(stream: bytes, places: list[int]) -> None:
     """Only whole answers are written, and at most one refusal, as the last."""
-    bodies, written = asyncio.run(served(cut(stream, places)))
+    bodies, written = asyncio.run(serve_pieces(cut(stream, places)))
     answers = [int(answer[:3]) for answer in written.split(b"HTTP/1.1 ")[1:] if not answer.startswith(b"100 ")]
     good = answers.count(200)
     assert good <= len(bodies)
@@ -208,15 +211,15 @@ LINES = (
     ),
     *(b"A: " + b"b" * 350 + b"\r\n", b"Expect: 100-continue\r\n"),
 )
-CHUNKED = b"Transfer-Encoding: chunked\r\n\r\n"
-ENDS = (
+CHUNKED_HEADER = b"Transfer-Encoding: chunked\r\n\r\n"
+REQUEST_ENDINGS = (
     *(b"\r\n", b"Content-Length: 4\r\n\r\n\r\n\r\n", b"Content-Length: 0\r\n\r\n", b"Content-Length: 99\r\n\r\n"),
     *(
-        CHUNKED + b"4\r\n\r\n\r\n\r\n0\r\n\r\n",
-        CHUNKED + b"1\r\na\r\n0\r\nX: a\r\n\r\n",
-        CHUNKED + b"1\r\nab\r\n0\r\n\r\n",
+        CHUNKED_HEADER + b"4\r\n\r\n\r\n\r\n0\r\n\r\n",
+        CHUNKED_HEADER + b"1\r\na\r\n0\r\nX: a\r\n\r\n",
+        CHUNKED_HEADER + b"1\r\nab\r\n0\r\n\r\n",
     ),
-    *(CHUNKED + b"1\r\na\r\n" * 80 + b"0\r\n\r\n", b"Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n"),
+    *(CHUNKED_HEADER + b"1\r\na\r\n" * 80 + b"0\r\n\r\n", b"Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n"),
 )
 
 
@@ -226,10 +229,12 @@ def test_answers_do_not_depend_on_how_the_stream_is_split(seed: int) -> None:
     limits = replace(LIMITS, max_buffered_bytes=100_000)
 
     async def script() -> None:
-        stream = b"".join(chance.choice(HEADS) + chance.choice(LINES) + chance.choice(ENDS) for _ in range(3))
+        stream = b"".join(
+            chance.choice(HEADS) + chance.choice(LINES) + chance.choice(REQUEST_ENDINGS) for _ in range(3)
+        )
 
         async def outcome(*places: int) -> tuple[list[bytes], bytes]:
-            bodies, written = await served(cut(stream, list(places)), limits)
+            bodies, written = await serve_pieces(cut(stream, list(places)), limits)
             return bodies, written.replace(b"HTTP/1.1 100 Continue\r\n\r\n", b"")  # said only if the body lets wait
 
         whole = await outcome()
@@ -242,7 +247,7 @@ def test_answers_do_not_depend_on_how_the_stream_is_split(seed: int) -> None:
 
 def test_a_partial_request_is_acknowledged_immediately() -> None:
     """A client's host may hold back the rest until then. Whole requests cost no extra system call."""
-    whole = request(b"ab", "a", chunked=False)
+    whole = make_request(b"ab", "a", chunked=False)
 
     async def script() -> None:
         common = SharedServerState(
@@ -269,7 +274,7 @@ def test_a_client_that_reads_no_answers_is_disconnected_even_during_a_request() 
         )
         connection, transport = Connection(common), FakeTransport()
         connection.connection_made(transport)
-        connection.data_received(request(b"", "a", chunked=False) + b"POST")
+        connection.data_received(make_request(b"", "a", chunked=False) + b"POST")
         connection.pause_writing()
         async with asyncio.timeout(10):
             await transport.gone.wait()

@@ -22,12 +22,12 @@ from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from tests.simulators.fixed_rsa_keys import SUSPENSION
 
-MOMENTS = st.integers(0, 2**53)
+TIMESTAMPS = st.integers(0, 2**53)
 DIGESTS = st.binary(min_size=32, max_size=32)
 TEXTS = st.text(max_size=40)
 KEY_IDS = st.uuids().map(str) | st.binary(min_size=16, max_size=16).map(lambda raw: f"mrk-{raw.hex()}")
 REGIONS = st.lists(st.sampled_from(("ap-south-1", "eu-central-1", "us-west-2")), unique=True).map(tuple)
-MULTI_REGION = st.none() | st.builds(
+MULTI_REGION_STATES = st.none() | st.builds(
     MultiRegionState,
     primary=st.sampled_from(("eu-central-1", "us-west-2")),
     replicas=REGIONS,
@@ -48,7 +48,7 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
             number=number,
             material_id=draw(DIGESTS),
             token=draw(DIGESTS),
-            created=draw(MOMENTS),
+            created=draw(TIMESTAMPS),
             kind=draw(st.sampled_from(("CREATED", "AUTOMATIC", "ON_DEMAND"))),
             domain_key=draw(st.binary(min_size=16, max_size=16)),
         )
@@ -62,16 +62,16 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
         region=Region("eu-central-1"),
         key_id=KeyId(draw(KEY_IDS)),
         generation=draw(st.integers(1, 2**40)),
-        created=draw(MOMENTS),
+        created=draw(TIMESTAMPS),
         spec="SYMMETRIC_DEFAULT",
         usage="ENCRYPT_DECRYPT",
         origin="AWS_KMS",
-        multi_region=draw(MULTI_REGION),
+        multi_region=draw(MULTI_REGION_STATES),
         state="PendingDeletion" if pending else draw(st.sampled_from(("Enabled", "Disabled", "Unavailable"))),
         deletion=draw(st.integers(1, 2**53)) if pending else 0,
         deletion_window=draw(st.integers(0, 365)),
         description=draw(TEXTS),
-        shredded=draw(MOMENTS),
+        shredded=draw(TIMESTAMPS),
         suspended=draw(st.sampled_from([None, SUSPENSION])),
         rotation_period=draw(st.integers(90, 2560)) if rotating else 0,
         rotation_due=draw(st.integers(1, 2**53)) if rotating else 0,
@@ -81,7 +81,9 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
         aliases=draw(DIGESTS | st.just(b"")),
         grants=draw(DIGESTS | st.just(b"")),
         recent=tuple(
-            draw(st.lists(st.builds(ReplayProtectionEntry, st.binary(min_size=16, max_size=16), MOMENTS), max_size=3))
+            draw(
+                st.lists(st.builds(ReplayProtectionEntry, st.binary(min_size=16, max_size=16), TIMESTAMPS), max_size=3)
+            )
         ),
     )
 
@@ -97,15 +99,15 @@ def test_metadata_with_a_changed_byte_is_refused_or_encodes_to_the_same_bytes(
 ) -> None:
     written = bytearray(encode_metadata(metadata))
     written[data.draw(st.integers(0, len(written) - 1))] ^= data.draw(st.integers(1, 255))
-    _read_or_refused(bytes(written))
+    _assert_rejected_or_canonical(bytes(written))
 
 
-@given(st.binary(max_size=300) | st.recursive(st.none() | TEXTS | MOMENTS, st.lists).map(msgspec.msgpack.encode))
+@given(st.binary(max_size=300) | st.recursive(st.none() | TEXTS | TIMESTAMPS, st.lists).map(msgspec.msgpack.encode))
 def test_any_bytes_are_metadata_or_a_format_error(written: bytes) -> None:
-    _read_or_refused(written)
+    _assert_rejected_or_canonical(written)
 
 
-def _read_or_refused(written: bytes) -> None:
+def _assert_rejected_or_canonical(written: bytes) -> None:
     try:
         metadata = decode_metadata(written)
     except FormatError:
@@ -119,13 +121,15 @@ def test_tags_keep_their_order(tags: list[KeyTag]) -> None:
 
 
 @given(
-    st.lists(st.builds(KeyAlias, TEXTS.map(AliasName), MOMENTS, MOMENTS), max_size=5, unique_by=lambda one: one.name)
+    st.lists(
+        st.builds(KeyAlias, TEXTS.map(AliasName), TIMESTAMPS, TIMESTAMPS), max_size=5, unique_by=lambda one: one.name
+    )
 )
 def test_aliases_are_sorted(aliases: list[KeyAlias]) -> None:
     assert decode_aliases(encode_aliases(tuple(aliases))) == tuple(sorted(aliases, key=lambda alias: alias.name))
 
 
-@given(st.binary(max_size=60) | st.recursive(MOMENTS | TEXTS, st.lists).map(msgspec.msgpack.encode))
+@given(st.binary(max_size=60) | st.recursive(TIMESTAMPS | TEXTS, st.lists).map(msgspec.msgpack.encode))
 def test_any_bytes_are_an_attachment_or_a_record_error(written: bytes) -> None:
     """An accepted attachment encodes to the same bytes."""
     codecs: tuple[tuple[Any, Any], ...] = ((decode_tags, encode_tags), (decode_aliases, encode_aliases))

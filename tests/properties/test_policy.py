@@ -39,9 +39,9 @@ from tests.unit.core.policy.world import (
     compile_attached_policy,
     describe_decision,
     format_policy,
-    key_policy,
-    request,
-    statement,
+    make_key_policy,
+    make_policy_request,
+    make_statement,
 )
 
 REFUSALS = {"MalformedPolicyDocumentException", "LimitExceededException"}
@@ -52,31 +52,31 @@ KEYS = ["aws:PrincipalTag/team", "aws:TagKeys", "kms:EncryptionContext:tenant", 
 TEMPLATES = VALUES | st.sampled_from(["r*", "?ed", "${aws:PrincipalTag/team}", "${aws:username, 'red'}", "${*}"])
 
 
-def fits(operator: str, value: str) -> bool:
+def is_valid_condition_value(operator: str, value: str) -> bool:
     """Whether the operator accepts the value."""
     try:
-        parse_policy(json.dumps({"Version": "2012-10-17", "Statement": conditional(operator, value)}))
+        parse_policy(json.dumps({"Version": "2012-10-17", "Statement": make_conditional_statement(operator, value)}))
     except ServiceError:
         return False
     return True
 
 
-def conditional(operator: str, value: str) -> Json:
+def make_conditional_statement(operator: str, value: str) -> Json:
     """Return a statement with one condition."""
-    return statement(Condition={operator: {"aws:TagKeys": [value]}})
+    return make_statement(Condition={operator: {"aws:TagKeys": [value]}})
 
 
-FITTING = [
+VALID_OPERATOR_VALUE_PAIRS = [
     (prefix + operator + suffix, value)
     for prefix in ("", "ForAllValues:", "ForAnyValue:")
     for operator in OPERATORS
     for suffix in ("", "IfExists")
     for value in ["red", "r*", "5", "2026-03-01", "true", "192.0.2.0/24", "AAEC", ROLE_ARN, "${aws:PrincipalTag/team}"]
-    if fits(prefix + operator + suffix, value)
+    if is_valid_condition_value(prefix + operator + suffix, value)
 ]
 PRINCIPALS = st.just("*") | st.lists(st.sampled_from(ARNS), min_size=1, max_size=3).map(lambda arns: {"AWS": arns})
 # Made once: Hypothesis validates each new strategy, which takes longer than to draw from it.
-CONDITIONS = st.sampled_from(FITTING)
+CONDITIONS = st.sampled_from(VALID_OPERATOR_VALUE_PAIRS)
 ANY_KEY, LISTED_KEY = st.sampled_from(KEYS), st.sampled_from(KEYS[:2])
 EFFECTS = st.sampled_from(["Allow", "Allow", "Deny"])
 ACTION_ELEMENTS, RESOURCE_ELEMENTS = (
@@ -104,7 +104,7 @@ def statements(draw: st.DrawFn, effect: str | None = None) -> Json:
     elements["NotPrincipal" if listed != "*" and draw(st.booleans()) else "Principal"] = listed
     elements[draw(ACTION_ELEMENTS)] = draw(ACTION_PATTERNS)
     elements[draw(RESOURCE_ELEMENTS)] = draw(RESOURCES)
-    return statement(effect or draw(EFFECTS), **elements)
+    return make_statement(effect or draw(EFFECTS), **elements)
 
 
 def policies(effect: str | None = None) -> st.SearchStrategy[list[Json]]:
@@ -112,14 +112,14 @@ def policies(effect: str | None = None) -> st.SearchStrategy[list[Json]]:
     return st.lists(statements(effect), min_size=1, max_size=5)
 
 
-def without_principals(written: list[Json]) -> list[Json]:
+def remove_principals(written: list[Json]) -> list[Json]:
     """Return the statements as those of an identity policy."""
     return [{name: value for name, value in one.items() if "Principal" not in name} for one in written]
 
 
-def in_order(written: list[Json], kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
+def make_attached_policy(written: list[Json], kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
     """Return an attached policy."""
-    return compile_attached_policy(*without_principals(written), kind=kind)
+    return compile_attached_policy(*remove_principals(written), kind=kind)
 
 
 CONTEXTS = st.dictionaries(
@@ -135,7 +135,7 @@ GRANTS = st.lists(
 
 
 CALLERS = st.sampled_from([ALICE, SESSION, FEDERATED, ROOT, OTHER_ALICE, OTHER_ROOT])
-ASKED_ACTIONS = st.sampled_from(ACTIONS)
+REQUESTED_ACTIONS = st.sampled_from(ACTIONS)
 NEW_GRANTS = st.none() | st.builds(NewGrant, OPERATIONS, CONSTRAINTS)
 
 
@@ -143,9 +143,9 @@ NEW_GRANTS = st.none() | st.builds(NewGrant, OPERATIONS, CONSTRAINTS)
 def requests(draw: st.DrawFn) -> EvaluationRequest:
     """Draw a request on the key."""
     context: dict[str, ConditionValue] = draw(CONTEXTS)
-    return request(
+    return make_policy_request(
         draw(CALLERS),
-        draw(ASKED_ACTIONS),
+        draw(REQUESTED_ACTIONS),
         context=context,
         encryption_context=draw(ENCRYPTION_CONTEXTS),
         new_grant=draw(NEW_GRANTS),
@@ -153,60 +153,63 @@ def requests(draw: st.DrawFn) -> EvaluationRequest:
 
 
 KINDS = st.sampled_from([kind for kind in PolicyKind if kind not in {PolicyKind.KEY, PolicyKind.TRUST}])
-IDENTITIES = st.lists(st.builds(in_order, policies(), KINDS), max_size=3).map(tuple)
+IDENTITIES = st.lists(st.builds(make_attached_policy, policies(), KINDS), max_size=3).map(tuple)
 """The policies attached to the caller and to the account."""
-WORLD = (policies(), requests(), IDENTITIES, GRANTS)
+EVALUATION_INPUTS = (policies(), requests(), IDENTITIES, GRANTS)
 Grants = tuple[Grant, ...]
 
 
-def allowed(asked: EvaluationRequest, written: list[Json], identity: AttachedPolicies, grants: Grants) -> bool:
+def is_request_allowed(
+    asked: EvaluationRequest, written: list[Json], identity: AttachedPolicies, grants: Grants
+) -> bool:
     """Return whether a key policy of these statements allows the request."""
-    return describe_decision(evaluate(asked, key_policy(*written), identity, grants)) == "allowed"
+    return describe_decision(evaluate(asked, make_key_policy(*written), identity, grants)) == "allowed"
 
 
-@given(*WORLD)
+@given(*EVALUATION_INPUTS)
 def test_a_denial_wins(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
     """A statement that denies everything to everyone leaves nothing allowed, wherever it stands."""
     if asked.action != "kms:CreateKey":
         assert (
-            describe_decision(evaluate(asked, key_policy(statement("Deny"), *written), identity, grants)) == "explicit"
+            describe_decision(evaluate(asked, make_key_policy(make_statement("Deny"), *written), identity, grants))
+            == "explicit"
         )
-    denying = (*identity, compile_attached_policy(statement("Deny")))
-    assert describe_decision(evaluate(asked, key_policy(*written), denying, grants)) == "explicit"
+    denying = (*identity, compile_attached_policy(make_statement("Deny")))
+    assert describe_decision(evaluate(asked, make_key_policy(*written), denying, grants)) == "explicit"
 
 
-@given(*WORLD, statements("Allow"))
+@given(*EVALUATION_INPUTS, statements("Allow"))
 def test_another_permission_never_removes_access(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, more: Json
 ) -> None:
     """In the key policy or an identity policy."""
-    if not allowed(asked, written, identity, grants):
+    if not is_request_allowed(asked, written, identity, grants):
         return
-    assert allowed(asked, [*written, more], identity, grants)
-    assert allowed(asked, written, (*identity, in_order([more])), grants)
+    assert is_request_allowed(asked, [*written, more], identity, grants)
+    assert is_request_allowed(asked, written, (*identity, make_attached_policy([more])), grants)
 
 
-@given(*WORLD, GRANTS)
+@given(*EVALUATION_INPUTS, GRANTS)
 def test_another_grant_never_removes_access(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, more: Grants
 ) -> None:
-    if allowed(asked, written, identity, grants):
-        assert allowed(asked, written, identity, grants + more)
+    if is_request_allowed(asked, written, identity, grants):
+        assert is_request_allowed(asked, written, identity, grants + more)
 
 
-@given(*WORLD, statements("Deny"))
+@given(*EVALUATION_INPUTS, statements("Deny"))
 def test_another_denial_never_gives_access(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, more: Json
 ) -> None:
-    if allowed(asked, written, identity, grants):
+    if is_request_allowed(asked, written, identity, grants):
         return
-    assert not allowed(asked, [*written, more], identity, grants)
-    assert not allowed(asked, written, (*identity, in_order([more])), grants)
+    assert not is_request_allowed(asked, [*written, more], identity, grants)
+    assert not is_request_allowed(asked, written, (*identity, make_attached_policy([more])), grants)
 
 
-@given(*WORLD, st.sampled_from([PolicyKind.BOUNDARY, PolicyKind.SESSION]), policies())
+@given(*EVALUATION_INPUTS, st.sampled_from([PolicyKind.BOUNDARY, PolicyKind.SESSION]), policies())
 def test_a_first_boundary_or_session_policy_never_gives_access(
     written: list[Json],
     asked: EvaluationRequest,
@@ -217,79 +220,79 @@ def test_a_first_boundary_or_session_policy_never_gives_access(
 ) -> None:
     if any(policy.kind is kind for policy in identity):
         return
-    if not allowed(asked, written, identity, grants):
-        assert not allowed(asked, written, (*identity, in_order(more, kind)), grants)
+    if not is_request_allowed(asked, written, identity, grants):
+        assert not is_request_allowed(asked, written, (*identity, make_attached_policy(more, kind)), grants)
 
 
-@given(*WORLD)
+@given(*EVALUATION_INPUTS)
 def test_account_policies_never_give_access(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
     others = tuple(policy for policy in identity if policy.kind is not PolicyKind.ACCOUNT)
-    if allowed(asked, written, identity, grants):
-        assert allowed(asked, written, others, grants)
+    if is_request_allowed(asked, written, identity, grants):
+        assert is_request_allowed(asked, written, others, grants)
 
 
-@given(*WORLD)
+@given(*EVALUATION_INPUTS)
 def test_account_policies_apply_to_every_caller_of_the_account(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
     """Whatever else allows the request."""
     others = tuple(policy for policy in identity if policy.kind is not PolicyKind.ACCOUNT)
-    elsewhere = compile_attached_policy(statement(Action="s3:*"), kind=PolicyKind.ACCOUNT)
-    assert not allowed(asked, written, (*others, elsewhere), grants)
+    elsewhere = compile_attached_policy(make_statement(Action="s3:*"), kind=PolicyKind.ACCOUNT)
+    assert not is_request_allowed(asked, written, (*others, elsewhere), grants)
 
 
-@given(*WORLD, st.randoms(use_true_random=False))
+@given(*EVALUATION_INPUTS, st.randoms(use_true_random=False))
 def test_the_order_of_statements_policies_and_grants_is_irrelevant(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, order: Any
 ) -> None:
-    expected = describe_decision(evaluate(asked, key_policy(*written), identity, grants))
+    expected = describe_decision(evaluate(asked, make_key_policy(*written), identity, grants))
     statements_then, grants_then = order.sample(written, len(written)), tuple(order.sample(grants, len(grants)))
     attached_then = tuple(order.sample(identity, len(identity)))
-    assert describe_decision(evaluate(asked, key_policy(*statements_then), attached_then, grants_then)) == expected
+    assert describe_decision(evaluate(asked, make_key_policy(*statements_then), attached_then, grants_then)) == expected
 
 
 @st.composite
-def for_tenants(draw: st.DrawFn) -> Json:
+def tenant_statements(draw: st.DrawFn) -> Json:
     """Draw a statement that requires certain values of the request, or similar ones."""
     operator = draw(st.sampled_from(["StringEquals", "StringEqualsIfExists", "StringNotEquals", "StringLike"]))
     qualifier, keys = draw(st.sampled_from([("", KEYS), ("ForAnyValue:", KEYS[:2]), ("ForAllValues:", KEYS[:2])]))
     values = draw(st.lists(TEMPLATES, min_size=1, max_size=3))
     others = draw(st.sampled_from([{}, {"StringLike": {KEYS[0]: "*e*"}}]))
     principals = {"Principal": draw(PRINCIPALS)}
-    return statement(
+    return make_statement(
         "Allow", Condition={qualifier + operator: {draw(st.sampled_from(keys)): values}, **others}, **principals
     )
 
 
-@given(st.lists(for_tenants(), min_size=1, max_size=6), requests())
+@given(st.lists(tenant_statements(), min_size=1, max_size=6), requests())
 def test_indexed_statements_decide_like_a_linear_search(written: list[Json], asked: EvaluationRequest) -> None:
     """Statements are indexed by the values that they require."""
-    policy = key_policy(*written)
+    policy = make_key_policy(*written)
     named, _ = policy.get_statements_for_action(asked.action, PolicyEvaluationBudget()).allows.match(
         asked, PolicyEvaluationBudget(), PrincipalMatch.DIRECT
     )
     assert named == max(one.match_request(asked, PolicyEvaluationBudget()) for one in policy.statements)
 
 
-@given(*WORLD)
+@given(*EVALUATION_INPUTS)
 def test_an_explanation_agrees_with_the_decision(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
     """Its last line is the decision, and it names the statement that denies."""
-    policy = key_policy(*written)
+    policy = make_key_policy(*written)
     *reasons, last = explain_decision(asked, policy, identity, grants)
     expected = describe_decision(evaluate(asked, policy, identity, grants))
     assert (last == "allowed") == (expected == "allowed")
     assert any(line.endswith("matches and denies") for line in reasons) == (expected == "explicit")
 
 
-@given(*WORLD)
+@given(*EVALUATION_INPUTS)
 def test_well_formed_policies_raise_only_the_lockout_error(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
-    policy = key_policy(*written)
+    policy = make_key_policy(*written)
     assert describe_decision(evaluate(asked, policy, identity, grants)) in {
         "allowed", "explicit", *(kind.name for kind in PolicyKind)
     }  # fmt: skip
@@ -312,14 +315,16 @@ JSON = st.recursive(
 
 
 @st.composite
-def nearly(draw: st.DrawFn) -> Json:
+def nearly_valid_policies(draw: st.DrawFn) -> Json:
     """Draw a policy with one arbitrary element in one statement."""
     one = draw(statements())
     one[draw(st.sampled_from([*one, "Condition", "Sid", "Surprise"]))] = draw(JSON)
     return {"Version": draw(st.sampled_from(["2012-10-17", "2008-10-17"])), "Statement": [one]}
 
 
-@given(st.binary() | st.text() | (JSON | nearly()).map(json.dumps), st.sampled_from(PolicyKind), requests())
+@given(
+    st.binary() | st.text() | (JSON | nearly_valid_policies()).map(json.dumps), st.sampled_from(PolicyKind), requests()
+)
 def test_any_text_is_a_working_policy_or_refused(
     written: str | bytes, kind: PolicyKind, asked: EvaluationRequest
 ) -> None:
@@ -334,7 +339,11 @@ def test_any_text_is_a_working_policy_or_refused(
     explain_decision(asked, policy, (policy,))
 
 
-@given(st.text() | (JSON | nearly()).map(json.dumps) | policies().map(lambda written: format_policy(*written)))
+@given(
+    st.text()
+    | (JSON | nearly_valid_policies()).map(json.dumps)
+    | policies().map(lambda written: format_policy(*written))
+)
 def test_the_front_end_finds_every_principal_that_the_module_finds(written: str) -> None:
     """Otherwise the module would refuse the policy, because it does not know whether a principal exists."""
     named = find_policy_principals(written)

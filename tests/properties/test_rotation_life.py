@@ -14,9 +14,9 @@ from keystead.identifiers import KeyId
 from tests.effort import choose_repetitions
 from tests.simulators.operations import START_TIME_MS, SimulatedService
 
-MODULES = 2
-PERIODS = st.sampled_from((None, 90, 91, 2560))
-JUMPS = st.sampled_from((-400, -90, -1, 0, 1, 89, 90, 400, 3000))
+MODULE_COUNT = 2
+ROTATION_PERIODS_DAYS = st.sampled_from((None, 90, 91, 2560))
+CLOCK_JUMPS_DAYS = st.sampled_from((-400, -90, -1, 0, 1, 89, 90, 400, 3000))
 
 
 @dataclass
@@ -40,11 +40,11 @@ class RotationLifeCycle(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.service = SimulatedService()
-        self.clocks = [START_TIME_MS + 4000 * DAY_MS] * MODULES
+        self.clocks = [START_TIME_MS + 4000 * DAY_MS] * MODULE_COUNT
         self.model: dict[KeyId, ModelKey] = {}
         self.ciphertexts: list[tuple[KeyId, int, bytes]] = []
 
-    def ask(self, operation: str, key_id: KeyId, module: int, **members: object) -> str:
+    def try_call(self, operation: str, key_id: KeyId, module: int, **members: object) -> str:
         """Return the error that a module answers with, or ``ok``."""
         self.service.clock = self.clocks[module]
         try:
@@ -61,16 +61,16 @@ class RotationLifeCycle(RuleBasedStateMachine):
         self.model[key_id] = ModelKey()
         return key_id
 
-    @rule(module=st.integers(0, MODULES - 1), days=JUMPS)
-    def jump(self, module: int, days: int) -> None:
+    @rule(module=st.integers(0, MODULE_COUNT - 1), days=CLOCK_JUMPS_DAYS)
+    def shift_clock(self, module: int, days: int) -> None:
         """Move a module's clock forward or back."""
         self.clocks[module] = max(START_TIME_MS + DAY_MS, self.clocks[module] + days * DAY_MS)
 
-    @rule(key_id=keys, module=st.integers(0, MODULES - 1), period=PERIODS)
+    @rule(key_id=keys, module=st.integers(0, MODULE_COUNT - 1), period=ROTATION_PERIODS_DAYS)
     def enable(self, key_id: KeyId, module: int, period: int | None) -> None:
         """Enable rotation; the period starts at the time of the module that executes the request."""
         model = self.model[key_id]
-        outcome = self.ask("EnableKeyRotation", key_id, module, rotation_period_in_days=period)
+        outcome = self.try_call("EnableKeyRotation", key_id, module, rotation_period_in_days=period)
         assert outcome == ("ok" if model.state == "Enabled" else "DisabledException")
         if outcome == "ok":
             model.period = period or 365
@@ -80,18 +80,18 @@ class RotationLifeCycle(RuleBasedStateMachine):
     def disable(self, key_id: KeyId) -> None:
         """Disable rotation, which removes the date."""
         model = self.model[key_id]
-        outcome = self.ask("DisableKeyRotation", key_id, 0)
+        outcome = self.try_call("DisableKeyRotation", key_id, 0)
         assert outcome == ("ok" if model.state == "Enabled" else "DisabledException")
         if outcome == "ok":
             model.period = model.due = 0
 
     @rule(key_id=keys, state=st.sampled_from(("Enabled", "Disabled")))
-    def switch(self, key_id: KeyId, state: str) -> None:
+    def enable_or_disable_key(self, key_id: KeyId, state: str) -> None:
         """Enable or disable the key, which keeps its date."""
-        assert self.ask("EnableKey" if state == "Enabled" else "DisableKey", key_id, 0) == "ok"
+        assert self.try_call("EnableKey" if state == "Enabled" else "DisableKey", key_id, 0) == "ok"
         self.model[key_id].state = state
 
-    @rule(key_id=keys, module=st.integers(0, MODULES - 1))
+    @rule(key_id=keys, module=st.integers(0, MODULE_COUNT - 1))
     def rotate_on_demand(self, key_id: KeyId, module: int) -> None:
         """Rotate now, which keeps the date; refused near or after the date."""
         model = self.model[key_id]
@@ -101,12 +101,12 @@ class RotationLifeCycle(RuleBasedStateMachine):
             expected = "LimitExceededException"
         else:
             expected = "ConflictException" if 0 < model.due <= self.clocks[module] + DAY_MS // 72 else "ok"
-        assert self.ask("RotateKeyOnDemand", key_id, module) == expected
+        assert self.try_call("RotateKeyOnDemand", key_id, module) == expected
         if expected == "ok":
             model.kinds.append("ON_DEMAND")
 
-    @rule(target=made, key_id=keys, module=st.integers(0, MODULES - 1))
-    def find(self, key_id: KeyId, module: int) -> tuple[KeyId, int, KeyTransaction, int]:
+    @rule(target=made, key_id=keys, module=st.integers(0, MODULE_COUNT - 1))
+    def prepare_due_rotation(self, key_id: KeyId, module: int) -> tuple[KeyId, int, KeyTransaction, int]:
         """Have a module make a version, which it does exactly if the key is due by its clock; do not store it yet."""
         model, now = self.model[key_id], self.clocks[module]
         due = model.state == "Enabled" and 0 < model.due <= now
@@ -125,7 +125,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
         key_id, generation, change, now = found
         if not change.keys:
             return
-        model, fresh = self.model[key_id], self.service.key_metadata(key_id).generation == generation
+        model, fresh = self.model[key_id], self.service.read_key_metadata(key_id).generation == generation
         try:
             self.service.apply(change)
         except ConflictError:
@@ -145,7 +145,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
             self.ciphertexts.append((key_id, len(self.model[key_id].kinds), ciphertext))
 
     @invariant()
-    def service_agrees_with_model(self) -> None:
+    def check_service_agrees_with_model(self) -> None:
         """Status, rotations and ciphertexts agree with the model, and no key rotated twice for one date."""
         for key_id, model in self.model.items():
             told = self.service.call("GetKeyRotationStatus", key_id=key_id)
@@ -157,7 +157,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
         for key_id, version, ciphertext in self.ciphertexts[-3:]:
             if self.model[key_id].state == "Enabled":
                 answer = self.service.call("Decrypt", ciphertext_blob=ciphertext)
-                material = self.service.key_metadata(key_id).versions[version - 1].material_id.hex()
+                material = self.service.read_key_metadata(key_id).versions[version - 1].material_id.hex()
                 assert (answer.plaintext, answer.key_material_id) == (b"attack at dawn", material)
 
 

@@ -18,7 +18,7 @@ from keystead.errors import ServiceError
 from tests.simulators.front_end import split_headers
 
 REGION = "eu-central-1"
-FORMS = RequestTemplateCache(frozenset({REGION}))
+TEMPLATE_CACHE = RequestTemplateCache(frozenset({REGION}))
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 ACCESS_KEY = "AKIAEXAMPLEEXAMPLE22"
 names = st.text(string.ascii_lowercase + string.digits, min_size=1, max_size=10).map(lambda name: f"x-amz-meta-{name}")
@@ -45,68 +45,68 @@ def test_a_request_signed_by_botocore_is_accepted_until_its_body_changes(
     text = request.headers["X-Amz-Date"]
     now = int(datetime.strptime(text, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()) * 1000
 
-    claim = parse_signed_request(SignedRequest(b"", *headers, hashlib.sha256(body).digest()), FORMS, now)
+    claim = parse_signed_request(SignedRequest(b"", *headers, hashlib.sha256(body).digest()), TEMPLATE_CACHE, now)
     key = derive_signing_key(secret.encode(), claim.template.authorization.date, REGION, "kms")
     verify(claim, key)
     assert claim.target == b"TrentService.Decrypt"
 
     other = SignedRequest(b"", *headers, hashlib.sha256(body + b"\x00").digest())
     with pytest.raises(ServiceError):
-        verify(parse_signed_request(other, FORMS, now), key)
+        verify(parse_signed_request(other, TEMPLATE_CACHE, now), key)
 
 
-PRINTED = string.ascii_letters + string.digits + string.punctuation
+PRINTABLE_CHARACTERS = string.ascii_letters + string.digits + string.punctuation
 Headers = list[tuple[bytes, bytes]]
 
 
-def a_changed_byte(headers: Headers, data: st.DataObject) -> None:
+def change_one_byte(headers: Headers, data: st.DataObject) -> None:
     """Replace a printable character of a name or value."""
     place = data.draw(st.integers(0, len(headers) - 1))
     part = data.draw(st.integers(0, 1))
     text = bytearray(headers[place][part])
     at = data.draw(st.sampled_from([at for at, byte in enumerate(text) if byte != ord(" ")]))
-    text[at] = ord(data.draw(st.sampled_from(PRINTED.replace(chr(text[at]), ""))))
+    text[at] = ord(data.draw(st.sampled_from(PRINTABLE_CHARACTERS.replace(chr(text[at]), ""))))
     changed = [*headers[place]]
     changed[part] = bytes(text)
     headers[place] = (changed[0], changed[1])
 
 
-def a_removed_header(headers: Headers, data: st.DataObject) -> None:
+def remove_header(headers: Headers, data: st.DataObject) -> None:
     """Remove a header."""
     del headers[data.draw(st.integers(0, len(headers) - 1))]
 
 
-def a_repeated_header(headers: Headers, data: st.DataObject) -> None:
+def repeat_header(headers: Headers, data: st.DataObject) -> None:
     """Repeat a header."""
     headers.insert(data.draw(st.integers(0, len(headers))), data.draw(st.sampled_from(headers)))
 
 
-def exchanged_values(headers: Headers, data: st.DataObject) -> None:
+def swap_header_values(headers: Headers, data: st.DataObject) -> None:
     """Swap the values of two headers."""
     one, other = data.draw(st.permutations(range(len(headers))))[:2]
     headers[one], headers[other] = (headers[one][0], headers[other][1]), (headers[other][0], headers[one][1])
 
 
-def a_cut_value(headers: Headers, data: st.DataObject) -> None:
+def truncate_header_value(headers: Headers, data: st.DataObject) -> None:
     """Truncate a value."""
     place = data.draw(st.integers(0, len(headers) - 1))
     name, value = headers[place]
     headers[place] = (name, value[: data.draw(st.integers(0, len(value) - 1))])
 
 
-MUTATIONS = (a_changed_byte, a_removed_header, a_repeated_header, exchanged_values, a_cut_value)
+MUTATIONS = (change_one_byte, remove_header, repeat_header, swap_header_values, truncate_header_value)
 
 
 @given(target=st.sampled_from(["Decrypt", "Encrypt", "ListKeys"]), body=st.binary(max_size=20), data=st.data())
 def test_a_request_with_a_changed_header_is_refused(target: str, body: bytes, data: st.DataObject) -> None:
     """With an error of the service."""
-    headers, now = signed(target, body)
+    headers, now = make_signed_headers(target, body)
     data.draw(st.sampled_from(MUTATIONS))(headers, data)
     with pytest.raises(ServiceError):
-        judge(request_of(headers, body), FORMS, now)
+        verify_with_known_key(make_signed_request(headers, body), TEMPLATE_CACHE, now)
 
 
-def signed(target: str, body: bytes) -> tuple[Headers, int]:
+def make_signed_headers(target: str, body: bytes) -> tuple[Headers, int]:
     """Return the headers of a request signed by botocore, and its time in milliseconds."""
     request = AWSRequest(
         method="POST",
@@ -120,12 +120,12 @@ def signed(target: str, body: bytes) -> tuple[Headers, int]:
     return headers, int(moment.timestamp()) * 1000
 
 
-def request_of(headers: Headers, body: bytes) -> SignedRequest:
+def make_signed_request(headers: Headers, body: bytes) -> SignedRequest:
     """Return the request as a front end passes it on."""
     return SignedRequest(b"", *split_headers(headers), hashlib.sha256(body).digest())
 
 
-def judge(request: SignedRequest, forms: RequestTemplateCache, now: int) -> None:
+def verify_with_known_key(request: SignedRequest, forms: RequestTemplateCache, now: int) -> None:
     """Verify a request with a single known access key."""
     claim = parse_signed_request(request, forms, now)
     if claim.template.authorization.access_key_id != ACCESS_KEY:
@@ -133,24 +133,24 @@ def judge(request: SignedRequest, forms: RequestTemplateCache, now: int) -> None
     verify(claim, derive_signing_key(SECRET.encode(), claim.template.authorization.date, REGION, "kms"))
 
 
-def verdict(request: SignedRequest, forms: RequestTemplateCache, now: int) -> str:
+def find_verification_error(request: SignedRequest, forms: RequestTemplateCache, now: int) -> str:
     """Return the error for a request, or an empty string if it is accepted."""
     try:
-        judge(request, forms, now)
+        verify_with_known_key(request, forms, now)
     except ServiceError as error:
         return str(error)
     return ""
 
 
-def first(value: bytes) -> bytes:
+def move_signature_first(value: bytes) -> bytes:
     """Return an Authorization header with the signature first."""
     return b"AWS4-HMAC-SHA256 Signature=%b, %b" % (value[-64:], value[17:-76])
 
 
-REWRITTEN: dict[str, Callable[[bytes], bytes]] = {
+AUTHORIZATION_REWRITES: dict[str, Callable[[bytes], bytes]] = {
     "nothing": lambda value: value,
-    "the signature first": first,
-    "the signature in the place of signed headers": lambda value: first(value)[:-64] + value[-64:],
+    "the signature first": move_signature_first,
+    "the signature in the place of signed headers": lambda value: move_signature_first(value)[:-64] + value[-64:],
     "the signature in capitals": lambda value: value[:-64] + value[-64:].upper(),
     "the signature cut": lambda value: value[:-1],
     "a space after the signature": lambda value: value + b" ",
@@ -160,25 +160,25 @@ REWRITTEN: dict[str, Callable[[bytes], bytes]] = {
 
 
 @given(
-    rewritten=st.sampled_from(sorted(REWRITTEN)),
+    rewritten=st.sampled_from(sorted(AUTHORIZATION_REWRITES)),
     mutate=st.none() | st.sampled_from(MUTATIONS),
     late=st.sampled_from([0, 300_000, 300_001, -300_001]),
     data=st.data(),
 )
-def test_cached_request_forms_change_no_decision(
+def test_cached_request_templates_change_no_decision(
     rewritten: str, mutate: Callable[[Headers, st.DataObject], None] | None, late: int, data: st.DataObject
 ) -> None:
-    headers, now = signed("Encrypt", b"{}")
+    headers, now = make_signed_headers("Encrypt", b"{}")
     place = [name for name, _ in headers].index(b"authorization")
     value = headers[place][1]
-    for known in (value, first(value)):
+    for known in (value, move_signature_first(value)):
         headers[place] = (b"authorization", known)
-        assert verdict(request_of(headers, b"{}"), FORMS, now) == ""
-    headers[place] = (b"authorization", REWRITTEN[rewritten](value))
+        assert find_verification_error(make_signed_request(headers, b"{}"), TEMPLATE_CACHE, now) == ""
+    headers[place] = (b"authorization", AUTHORIZATION_REWRITES[rewritten](value))
     if mutate is not None:
         mutate(headers, data)
-    request = request_of(headers, b"{}")
-    assert verdict(request, FORMS, now + late) == verdict(
+    request = make_signed_request(headers, b"{}")
+    assert find_verification_error(request, TEMPLATE_CACHE, now + late) == find_verification_error(
         request, RequestTemplateCache(frozenset({REGION})), now + late
     )
 
@@ -206,4 +206,4 @@ def test_any_headers_are_accepted_or_refused_with_a_service_error(
 ) -> None:
     request = SignedRequest(query, *split_headers(headers), bytes(32))
     with pytest.raises(ServiceError):
-        verify(parse_signed_request(request, FORMS, now), derive_signing_key(b"x", "20261124", REGION, "kms"))
+        verify(parse_signed_request(request, TEMPLATE_CACHE, now), derive_signing_key(b"x", "20261124", REGION, "kms"))

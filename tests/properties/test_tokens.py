@@ -26,12 +26,12 @@ from keystead.services.security_module.requests.sessions import (
     encode_session_token_plaintext,
     unpack_claims,
 )
-from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, person
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_person, make_quorum_rule
 
-ADA = person("ada")
+ADA = make_person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
-REQUEST = PARTIES.request(AddDomainKey())
-TOKEN = PARTIES.token(REQUEST, ADA)
+REQUEST = PARTIES.make_change_request(AddDomainKey())
+TOKEN = PARTIES.approve_and_issue_token(REQUEST, ADA)
 PROMISE = promise.PROMISE_TO_INSTALL_CODEC.encode(
     PromiseToInstallDomainToken(bytes(32), bytes(32), bytes(32), bytes(16), b"signature")
 )
@@ -47,8 +47,8 @@ Bytes16 = st.binary(min_size=16, max_size=16)
 UUIDS = st.uuids().map(str)
 KEY_IDS = st.one_of(UUIDS, UUIDS.map(lambda one: "mrk-" + one.replace("-", ""))).map(KeyId)
 CONTEXTS = st.dictionaries(st.text(max_size=8), st.text(max_size=8), max_size=4)
-SEALED = st.binary(min_size=48, max_size=80)
-PLAIN = st.recursive(
+SEALED_CONTENTS = st.binary(min_size=48, max_size=80)
+CBOR_VALUES = st.recursive(
     st.none()
     | st.booleans()
     | st.integers(-(2**70), 2**70)
@@ -76,17 +76,17 @@ def test_changed_bytes_are_refused_or_canonical(name: str, data: st.DataObject) 
     start = data.draw(st.integers(0, len(encoded)))
     end = data.draw(st.integers(start, min(len(encoded), start + 8)))
     changed = encoded[:start] + data.draw(st.binary(max_size=8)) + encoded[end:]
-    _refused_or_canonical(changed, codec)
+    _assert_rejected_or_canonical(changed, codec)
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
 @settings(deadline=None)
-@given(plain=st.lists(PLAIN, max_size=6), canonical=st.booleans())
+@given(plain=st.lists(CBOR_VALUES, max_size=6), canonical=st.booleans())
 def test_other_cbor_is_refused_with_a_format_error(name: str, plain: list[object], canonical: bool) -> None:  # noqa: FBT001
     """Even with the right purpose and version."""
     encoded, codec = DOCUMENTS[name]
     head = cbor2.loads(encoded)[:2]
-    _refused_or_canonical(cbor2.dumps([*head, *plain], canonical=canonical), codec)
+    _assert_rejected_or_canonical(cbor2.dumps([*head, *plain], canonical=canonical), codec)
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
@@ -99,7 +99,7 @@ def test_random_bytes_are_refused_as_a_document(name: str, garbage: bytes) -> No
 @pytest.mark.parametrize(
     "tag", [0, 1, 2, 3, 4, 5, 25, 28, 29, 30, 35, 36, 37, 43, 100, 256, 258, 260, 261, 1004, 43000, 55799]
 )
-@given(inner=PLAIN)
+@given(inner=CBOR_VALUES)
 def test_cbor_tags_are_refused(tag: int, inner: object) -> None:
     with pytest.raises(FormatError):
         change_request.CODEC.decode(cbor2.dumps(["keystead change request", 1, cbor2.CBORTag(tag, inner)]))
@@ -124,7 +124,7 @@ def test_an_edited_token_is_refused_with_a_typed_error(start: int, put: bytes) -
         assert successor.encoded == TOKEN
 
 
-@given(key_id=KEY_IDS, version=st.integers(1, 2**32 - 1), nonce=Bytes16, sealed=SEALED)
+@given(key_id=KEY_IDS, version=st.integers(1, 2**32 - 1), nonce=Bytes16, sealed=SEALED_CONTENTS)
 def test_a_ciphertext_blob_survives_encoding_and_decoding(
     key_id: KeyId, version: int, nonce: bytes, sealed: bytes
 ) -> None:
@@ -169,7 +169,10 @@ def test_different_keys_have_different_bindings(keys: list[tuple[str, str, str]]
 
 
 @given(
-    sealed_class=st.sampled_from(SealedContentType), domain_key=Bytes16.map(DomainKeyId), nonce=Bytes16, sealed=SEALED
+    sealed_class=st.sampled_from(SealedContentType),
+    domain_key=Bytes16.map(DomainKeyId),
+    nonce=Bytes16,
+    sealed=SEALED_CONTENTS,
 )
 def test_an_envelope_decodes_only_as_its_own_class(
     sealed_class: SealedContentType, domain_key: DomainKeyId, nonce: bytes, sealed: bytes
@@ -223,22 +226,22 @@ RULES: st.SearchStrategy[Rule] = st.recursive(
     lambda inner: st.builds(RuleThreshold, COUNTS, st.lists(inner, max_size=3).map(tuple)),
     max_leaves=4,
 )
-EVERYONE = frozenset(OperatorId(bytes([one]) * 16) for one in range(8))
+ALL_OPERATOR_IDS = frozenset(OperatorId(bytes([one]) * 16) for one in range(8))
 
 
 @given(rule=RULES)
 def test_every_valid_quorum_rule_can_be_met(rule: Rule) -> None:
     """All operators together satisfy it, and none of them alone without signatures."""
     try:
-        check_rules(QuorumRules(rule), EVERYONE)
+        check_rules(QuorumRules(rule), ALL_OPERATOR_IDS)
     except UnsatisfiableRule:
         return
-    require_quorum(rule, EVERYONE)
+    require_quorum(rule, ALL_OPERATOR_IDS)
     with pytest.raises(QuorumNotMet):
         require_quorum(rule, frozenset())
 
 
-def _refused_or_canonical(changed: bytes, codec: DocumentCodec[msgspec.Struct]) -> None:
+def _assert_rejected_or_canonical(changed: bytes, codec: DocumentCodec[msgspec.Struct]) -> None:
     decode: Callable[[bytes], msgspec.Struct] = codec.decode
     try:
         value = decode(changed)

@@ -44,16 +44,16 @@ from tests.simulators.soft_hsm import UnreliableHsm, configure_hardware_modules
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("claims")]
 
 SECRET = b"attack at dawn"
-IN_HSMS = {"Origin": "AWS_CLOUDHSM", "CustomKeyStoreId": "hsm"}
-IN_USE = 2
+HSM_KEY_PARAMETERS = {"Origin": "AWS_CLOUDHSM", "CustomKeyStoreId": "hsm"}
+ACTIVE_KEY_COUNT = 2
 """Keys that customers use at every moment."""
-TRIED = ("moved", "retired", "dropped", "restarted")
+OLD_RECORD_MOMENTS = ("moved", "retired", "dropped", "restarted")
 """Moments at which an old record is tried, each time that of another key: front ends cache records for a second."""
-NAME = "alias/payments"
-REFUSED = {"Encrypt": "KMSInternalException", "Decrypt": "KMSInternalException"}
-SERVED = {"Encrypt": "", "Decrypt": ""}
-TOKENS_OF = "SELECT token FROM key_tokens WHERE key_id = ?"
-MESSAGE_KEY = 32
+ALIAS_NAME = "alias/payments"
+REJECTION_ERRORS = {"Encrypt": "KMSInternalException", "Decrypt": "KMSInternalException"}
+NO_ERRORS = {"Encrypt": "", "Decrypt": ""}
+KEY_TOKENS_QUERY = "SELECT token FROM key_tokens WHERE key_id = ?"
+MESSAGE_KEY_BYTES = 32
 """Bytes of an AES-256 key."""
 
 
@@ -109,8 +109,8 @@ class Observations:
         client = self.service.create_client(retries={"mode": "standard", "total_max_attempts": 8})
         self.at[moment] = Moment(
             self.domain_operator.state,
-            self.domain_operator.status(),
-            self.domain_operator.installation_status(),
+            self.domain_operator.read_rotation_status(),
+            self.domain_operator.read_installation_status(),
             homes,
             {client.decrypt(CiphertextBlob=self.blobs[key])["Plaintext"] for key in self.keys},
         )
@@ -119,17 +119,17 @@ class Observations:
         """Observe the moment, and use a key with its original record, which is genuine."""
         self.observe(moment)
         key = self.untried.pop()
-        present = self._record(key)
-        self._put_back(key, self.copies[key])
+        present = self._read_record(key)
+        self._write_record(key, self.copies[key])
         try:
-            self.tried[moment] = self._errors(key)
+            self.tried[moment] = self._try_encrypt_and_decrypt(key)
         finally:
-            self._put_back(key, present)
+            self._write_record(key, present)
         self.keys.append(key)
 
-    def _errors(self, key: str) -> dict[str, str]:
+    def _try_encrypt_and_decrypt(self, key: str) -> dict[str, str]:
         client = self.service.create_client(retries={"total_max_attempts": 1})
-        errors = dict(SERVED)
+        errors = dict(NO_ERRORS)
         for operation, send in (
             ("Encrypt", lambda: client.encrypt(KeyId=key, Plaintext=SECRET)),
             ("Decrypt", lambda: client.decrypt(CiphertextBlob=self.blobs[key])),
@@ -142,9 +142,9 @@ class Observations:
 
     def copy_records(self) -> None:
         """Copy the records of all keys."""
-        self.copies = {key: self._record(key) for key in (*self.keys, *self.untried)}
+        self.copies = {key: self._read_record(key) for key in (*self.keys, *self.untried)}
 
-    def _record(self, key: str) -> RecordCopy:
+    def _read_record(self, key: str) -> RecordCopy:
         (head,) = query_repository(
             self.service.data, "SELECT head, head_hash, head_domain_key FROM keys WHERE key_id = ?", key
         )
@@ -153,7 +153,7 @@ class Observations:
         )
         return RecordCopy(head, tuple(tokens))
 
-    def _put_back(self, key: str, copy: RecordCopy) -> None:
+    def _write_record(self, key: str, copy: RecordCopy) -> None:
         """Write a record directly into the database, as an attacker with write access can."""
         set_head = "UPDATE keys SET head = ?, head_hash = ?, head_domain_key = ? WHERE key_id = ?"
         set_token = "UPDATE key_tokens SET token = ?, domain_key = ? WHERE version = ? AND key_id = ?"
@@ -173,20 +173,20 @@ class Observations:
 
     def restart(self, role: str) -> None:
         """Kill a role, which the service starts again."""
-        process = self.service.role(role)
+        process = self.service.find_process(role)
         process.kill()
         process.wait()
 
-    def settle_for(self, seconds: int) -> None:
+    def set_rotation_settle_time(self, seconds: int) -> None:
         """Restart the coordinator, and have it use former domain keys for so long."""
-        reconfigure(self._configuration("coordinator"), CoordinatorConfiguration, rotation_settle=seconds)
+        reconfigure(self._get_configuration_path("coordinator"), CoordinatorConfiguration, rotation_settle=seconds)
         self.restart("coordinator")
 
     def use_token(self, module: str, token: str) -> None:
         """Configure the token in which a module has its keys, for the next start of its device service."""
-        reconfigure(self._configuration(format_device_service_name(module)), DeviceConfiguration, token=token)
+        reconfigure(self._get_configuration_path(format_device_service_name(module)), DeviceConfiguration, token=token)
 
-    def _configuration(self, role: str) -> Any:
+    def _get_configuration_path(self, role: str) -> Any:
         return self.service.data / "run" / f"{role}.toml"
 
     def wait_until_all_serve(self) -> None:
@@ -196,19 +196,19 @@ class Observations:
             address = f"unix:{run}/{module}.monitoring.sock"
             self.domain_operator.wait_until(lambda at=address: not asyncio.run(read_report(network, at)).problem)
 
-    def events(self, role: str, event: str) -> list[dict[str, Any]]:
+    def read_log_events(self, role: str, event: str) -> list[dict[str, Any]]:
         """Return what a role has logged as this event."""
         lines = (self.service.data / "logs" / f"{role}.log").read_text().splitlines()
         logged = [json.loads(line) for line in lines if line.startswith("{")]
         return [line for line in logged if line["event"] == event]
 
     @property
-    def old(self) -> bytes:
+    def old_domain_key(self) -> bytes:
         """The domain key before the rotation."""
         return self.at["beginning"].domain.newest_key_id
 
     @property
-    def new(self) -> bytes:
+    def new_domain_key(self) -> bytes:
         """The domain key that the rotation added."""
         return self.at["moved"].domain.newest_key_id
 
@@ -221,7 +221,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Observations]:
     options, environment = configure_hardware_modules(folder, {name: hsm.library for name, hsm in hsms.items()})
     with running_keystead(folder / "data", *options, environment=environment) as service:
         run = Observations(service, DomainOperator(service), hsms)
-        run.settle_for(3600)
+        run.set_rotation_settle_time(3600)
         _create_keys(run)
         _rewrap(run)
         _retire(run)
@@ -234,16 +234,16 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Observations]:
 
 def _create_keys(run: Observations) -> None:
     client = run.service.create_client()
-    for _ in range(IN_USE + len(TRIED) + 1):
-        key = client.create_key(Policy=SHREDDABLE_POLICY, **IN_HSMS)["KeyMetadata"]["KeyId"]
+    for _ in range(ACTIVE_KEY_COUNT + len(OLD_RECORD_MOMENTS) + 1):
+        key = client.create_key(Policy=SHREDDABLE_POLICY, **HSM_KEY_PARAMETERS)["KeyMetadata"]["KeyId"]
         run.untried.append(key)
         run.blobs[key] = client.encrypt(KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
     run.marked = run.untried.pop()
     run.call("ShredKey", KeyId=run.marked)
-    run.keys = [run.untried.pop() for _ in range(IN_USE)]
-    client.create_alias(AliasName=NAME, TargetKeyId=run.keys[0])
+    run.keys = [run.untried.pop() for _ in range(ACTIVE_KEY_COUNT)]
+    client.create_alias(AliasName=ALIAS_NAME, TargetKeyId=run.keys[0])
     run.domain_operator.wait_for_stage("")
-    run.domain_operator.keep_retired_for(0)
+    run.domain_operator.set_min_retirement_time(0)
     run.copy_records()
     run.observe("beginning")
 
@@ -253,46 +253,48 @@ def _rewrap(run: Observations) -> None:
     lacking = MODULES[1]
     run.use_token(lacking, "lost")
     run.restart(format_device_service_name(lacking))
-    run.domain_operator.order(RotationAction.BEGIN)
+    run.domain_operator.send_command(RotationAction.BEGIN)
     run.domain_operator.wait_for_stage("planned")
     run.domain_operator.wait_until(
-        lambda: any(module.trouble for module in run.domain_operator.installation_status().modules)
+        lambda: any(module.trouble for module in run.domain_operator.read_installation_status().modules)
     )
     run.observe("waiting")
     run.use_token(lacking, lacking)
     run.domain_operator.wait_for_stage("resealed")
     run.wait_until_all_serve()
     run.try_old_record("moved")
-    run.expect_refusal(lambda: run.domain_operator.change(RetireDomainKey(run.new)))
-    run.expect_refusal(lambda: run.domain_operator.drop(run.old))
+    run.expect_refusal(lambda: run.domain_operator.change(RetireDomainKey(run.new_domain_key)))
+    run.expect_refusal(lambda: run.domain_operator.drop(run.old_domain_key))
 
 
 def _retire(run: Observations) -> None:
-    run.settle_for(0)
+    run.set_rotation_settle_time(0)
     run.domain_operator.wait_for_stage("retired")
     run.try_old_record("retired")
 
     def are_counted() -> bool:
-        counts = run.domain_operator.status().counts
+        counts = run.domain_operator.read_rotation_status().counts
         used = {one.domain_key for one in counts if one.operations}
-        return {run.old, run.new} <= used and any(one.domain_key == run.old and one.refusals for one in counts)
+        return {run.old_domain_key, run.new_domain_key} <= used and any(
+            one.domain_key == run.old_domain_key and one.refusals for one in counts
+        )
 
     run.domain_operator.wait_until(are_counted)
     run.observe("refused")
-    run.expect_refusal(lambda: run.domain_operator.drop(run.old))
-    run.domain_operator.order(RotationAction.WAIVE_BACKUP)
+    run.expect_refusal(lambda: run.domain_operator.drop(run.old_domain_key))
+    run.domain_operator.send_command(RotationAction.WAIVE_BACKUP)
 
 
 def _drop(run: Observations) -> None:
-    run.domain_operator.wait_until(lambda: not run.domain_operator.status().obstacles)
-    run.domain_operator.drop(run.old)
+    run.domain_operator.wait_until(lambda: not run.domain_operator.read_rotation_status().obstacles)
+    run.domain_operator.drop(run.old_domain_key)
     run.domain_operator.wait_for_stage("dropped")
     run.try_old_record("dropped")
 
 
 def _name_material(run: Observations) -> None:
     """Ask to encrypt under material that does not exist yet, then under what was there before."""
-    asked = {"KeyId": NAME, "Plaintext": b64encode(SECRET).decode()}
+    asked = {"KeyId": ALIAS_NAME, "Plaintext": b64encode(SECRET).decode()}
     first = run.call("Encrypt", **asked)
     named = {"KeyMaterialId": "second", "CurrentKeyMaterialId": first["KeyMaterialId"]}
     run.named = [first, run.call("Encrypt", **asked, **named)]
@@ -311,7 +313,7 @@ def _restart_modules(run: Observations) -> None:
 def _keep_devices_busy(run: Observations) -> None:
     """One after the other, so that each module serves alone for a while."""
     for module in MODULES:
-        device = run.service.role(format_device_service_name(module))
+        device = run.service.find_process(format_device_service_name(module))
         device.suspend()
         try:
             run.observe(f"{module} busy")
@@ -332,36 +334,41 @@ def test_every_module_is_a_hardware_security_module(run: Observations) -> None:
 def test_the_devices_generate_all_keys_and_each_has_every_customers_key_under_its_id(run: Observations) -> None:
     """Domain keys have their own ids there, and each device generates the root secrets of its module."""
     first, second = run.hsms.values()
-    assert {run.old.hex(), run.new.hex(), *run.keys, run.marked} <= first.generated | second.generated
+    assert {
+        run.old_domain_key.hex(),
+        run.new_domain_key.hex(),
+        *run.keys,
+        run.marked,
+    } <= first.generated_labels | second.generated_labels
     for hsm in (first, second):
-        assert any(label.startswith("keystead-") for label in hsm.generated)
-        assert {*run.keys} <= hsm.unwrapped
+        assert any(label.startswith("keystead-") for label in hsm.generated_labels)
+        assert {*run.keys} <= hsm.unwrapped_labels
 
 
 def test_modules_decrypt_with_aes_256(run: Observations) -> None:
     """A device computes the AES key of a ciphertext, and a commitment to it, from the customer's key."""
     key = run.keys[0]
     blob = CiphertextBlob.decode(run.blobs[key])
-    before = {name: len(hsm.codes) for name, hsm in run.hsms.items()}
+    before = {name: len(hsm.computed_macs) for name, hsm in run.hsms.items()}
     answer = run.service.create_client().decrypt(CiphertextBlob=run.blobs[key])
-    computed = [code for name, hsm in run.hsms.items() for code in hsm.codes[before[name] :]]
-    (message_key,) = {code[:MESSAGE_KEY] for code in computed if blob.sealed.endswith(code[MESSAGE_KEY:])}
-    sealed = blob.sealed[:-MESSAGE_KEY]
+    computed = [code for name, hsm in run.hsms.items() for code in hsm.computed_macs[before[name] :]]
+    (message_key,) = {code[:MESSAGE_KEY_BYTES] for code in computed if blob.sealed.endswith(code[MESSAGE_KEY_BYTES:])}
+    sealed = blob.sealed[:-MESSAGE_KEY_BYTES]
     assert AESGCM(message_key).decrypt(bytes(12), sealed, blob.build_aad({})) == answer["Plaintext"] == SECRET
 
 
 def test_rotation_begins_with_a_change_that_adds_a_domain_key(run: Observations) -> None:
     """The domain then has two domain keys, the old and a new one."""
-    assert [entry.id for entry in run.at["beginning"].domain.domain_keys] == [run.old]
-    assert [entry.id for entry in run.at["moved"].domain.domain_keys] == [run.old, run.new]
-    assert run.new != run.old
+    assert [entry.id for entry in run.at["beginning"].domain.domain_keys] == [run.old_domain_key]
+    assert [entry.id for entry in run.at["moved"].domain.domain_keys] == [run.old_domain_key, run.new_domain_key]
+    assert run.new_domain_key != run.old_domain_key
 
 
 def test_no_customers_key_moves_before_every_module_has_the_new_domain_key(run: Observations) -> None:
     """While one of the two modules lacks its device, all records stay under the old domain key."""
     waiting = run.at["waiting"]
     assert (waiting.rotation.stage, waiting.rotation.done) == ("planned", 0)
-    assert all(homes == {run.old} for homes in waiting.homes.values())
+    assert all(homes == {run.old_domain_key} for homes in waiting.homes.values())
 
 
 def test_rotation_continues_when_a_module_can_install_the_new_domain_key(run: Observations) -> None:
@@ -380,7 +387,7 @@ def test_rotation_continues_when_a_module_can_install_the_new_domain_key(run: Ob
 
 def test_rotation_covers_every_key_under_the_old_domain_key(run: Observations) -> None:
     """Each is either rewrapped or found to be marked for shredding."""
-    before = {key for key, homes in run.at["beginning"].homes.items() if homes == {run.old}}
+    before = {key for key, homes in run.at["beginning"].homes.items() if homes == {run.old_domain_key}}
     assert before == {*run.keys, run.marked}
     assert run.at["moved"].rotation.done == len(before)
 
@@ -388,43 +395,45 @@ def test_rotation_covers_every_key_under_the_old_domain_key(run: Observations) -
 def test_a_module_rewraps_from_the_old_domain_key_to_the_new_one(run: Observations) -> None:
     """The repository stores the result. Modules use both domain keys meanwhile, and count operations under each."""
     for key in run.keys:
-        assert run.at["beginning"].homes[key] == {run.old}
-        assert run.at["moved"].homes[key] == {run.new}
+        assert run.at["beginning"].homes[key] == {run.old_domain_key}
+        assert run.at["moved"].homes[key] == {run.new_domain_key}
     counts = {one.domain_key: one for one in run.at["refused"].rotation.counts}
-    assert counts[run.old].operations > 0
-    assert counts[run.new].operations > 0
+    assert counts[run.old_domain_key].operations > 0
+    assert counts[run.new_domain_key].operations > 0
 
 
 def test_a_key_marked_for_shredding_is_not_rewrapped(run: Observations) -> None:
     """It stays under the old domain key, and does not keep the rotation from finishing."""
     moved = run.at["moved"]
-    assert moved.homes[run.marked] == {run.old}
+    assert moved.homes[run.marked] == {run.old_domain_key}
     assert (moved.rotation.left_behind, moved.rotation.left) == (1, 0)
 
 
 def test_customers_decrypt_at_every_moment(run: Observations) -> None:
     """Also while a device is lost, or does not answer."""
     busy = {f"{module} busy" for module in MODULES}
-    assert set(run.at) == {"beginning", "waiting", "refused", *TRIED} | busy
+    assert set(run.at) == {"beginning", "waiting", "refused", *OLD_RECORD_MOMENTS} | busy
     assert all(moment.decrypted == {SECRET} for moment in run.at.values())
 
 
 def test_a_retired_domain_key_neither_encrypts_nor_decrypts(run: Observations) -> None:
     """Modules refuse keys under it, and the repository accepts no new ones. New keys are under the new domain key."""
-    assert (run.tried["moved"], run.tried["retired"]) == (SERVED, REFUSED)
+    assert (run.tried["moved"], run.tried["retired"]) == (NO_ERRORS, REJECTION_ERRORS)
     counts = {one.domain_key: one.refusals for one in run.at["refused"].rotation.counts}
-    assert counts[run.old] > 0
-    assert counts[run.new] == 0
+    assert counts[run.old_domain_key] > 0
+    assert counts[run.new_domain_key] == 0
     entries = {entry.id: entry for entry in run.at["retired"].domain.domain_keys}
-    assert entries[run.old].added_version < entries[run.new].added_version
-    assert entries[run.old].status is DomainKeyStatus.RETIRED
+    assert entries[run.old_domain_key].added_version < entries[run.new_domain_key].added_version
+    assert entries[run.old_domain_key].status is DomainKeyStatus.RETIRED
     client = run.service.create_client()
     created = client.create_key()["KeyMetadata"]["KeyId"]
-    (home,) = {read_domain_key_id(token) for (token,) in query_repository(run.service.data, TOKENS_OF, created)}
-    assert home == run.new
+    (home,) = {read_domain_key_id(token) for (token,) in query_repository(run.service.data, KEY_TOKENS_QUERY, created)}
+    assert home == run.new_domain_key
     blob = client.encrypt(KeyId=created, Plaintext=SECRET)["CiphertextBlob"]
     assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == SECRET
-    assert query_repository(run.service.data, "SELECT writable FROM domain_keys WHERE id = ?", run.old) == [(0,)]
+    assert query_repository(run.service.data, "SELECT writable FROM domain_keys WHERE id = ?", run.old_domain_key) == [
+        (0,)
+    ]
 
 
 def test_a_domain_key_in_use_can_be_neither_retired_nor_dropped(run: Observations) -> None:
@@ -442,16 +451,21 @@ def test_a_second_change_drops_the_old_domain_key(run: Observations) -> None:
     """It has a domain token of its own, and follows once the rotation is complete."""
     moved, retired, dropped = (run.at[moment].domain for moment in ("moved", "retired", "dropped"))
     assert dropped.version > retired.version > moved.version
-    assert [entry.id for entry in dropped.domain_keys] == [run.new]
-    assert [one.id for one in dropped.dropped] == [run.old]
+    assert [entry.id for entry in dropped.domain_keys] == [run.new_domain_key]
+    assert [one.id for one in dropped.dropped] == [run.old_domain_key]
 
 
 def test_a_module_that_installs_the_drop_loses_the_old_domain_key(run: Observations) -> None:
     """It had both before. It refuses records that it opened then, also after a restart."""
-    assert run.tried == {"moved": SERVED, "retired": REFUSED, "dropped": REFUSED, "restarted": REFUSED}
+    assert run.tried == {
+        "moved": NO_ERRORS,
+        "retired": REJECTION_ERRORS,
+        "dropped": REJECTION_ERRORS,
+        "restarted": REJECTION_ERRORS,
+    }
     retired, dropped = (run.at[moment].domain.version for moment in ("retired", "dropped"))
     for module in MODULES:
-        held = {event["version"]: event["keys"] for event in run.events(module, "domain installed")}
+        held = {event["version"]: event["keys"] for event in run.read_log_events(module, "domain installed")}
         assert (held[retired], held[dropped]) == (2, 1)
 
 
@@ -474,6 +488,6 @@ def test_a_request_names_new_key_material_and_the_older_is_not_designated_to_enc
 
 def test_a_module_without_its_device_leaves_the_service_until_it_answers(run: Observations) -> None:
     """It notices as soon as it is asked for something."""
-    failures = [failure["reason"] for failure in run.events(MODULES[1], "device failed")]
+    failures = [failure["reason"] for failure in run.read_log_events(MODULES[1], "device failed")]
     assert any("no device service listens" in reason for reason in failures)
-    assert run.events(MODULES[1], "device answers")
+    assert run.read_log_events(MODULES[1], "device answers")

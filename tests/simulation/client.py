@@ -34,7 +34,7 @@ class Signer(SigV4Auth):
     def __init__(self, credentials: tuple[str, str], region: str) -> None:
         super().__init__(Credentials(*credentials), "kms", region)
 
-    def signed(self, request: ClientRequest, milliseconds: int) -> AWSRequest:
+    def make_signed_request(self, request: ClientRequest, milliseconds: int) -> AWSRequest:
         """Return the signed request."""
         operation = request.operation
         parameters = {
@@ -75,7 +75,7 @@ class Client:
         self._clock = clock
         self._history = history
 
-    async def follow(self, script: Script) -> None:
+    async def run_script(self, script: Script) -> None:
         """Send the requests of a script until it ends or this task is cancelled."""
         try:
             request = next(script)
@@ -91,14 +91,16 @@ class Client:
         try:
             return await self._call_with_retries(call, request)
         except asyncio.CancelledError:
-            self._history.unknown(call, "given up")
+            self._history.record_unknown_outcome(call, "given up")
             raise
 
     async def _call_with_retries(self, call: Call, request: ClientRequest) -> CallResponse | None:
         code = ""
         for _ in range(1 if request.operation in NON_RETRYABLE_OPERATIONS else MAX_ATTEMPTS):
             try:
-                status, headers, content = await self._front_door.send(self._signer.signed(request, self._clock.now()))
+                status, headers, content = await self._front_door.send(
+                    self._signer.make_signed_request(request, self._clock.now())
+                )
             except NoAnswer:
                 code = "no answer"
             else:
@@ -111,7 +113,7 @@ class Client:
                     record_error(self._history, call, self._clock.monotonic(), code)
                     return None
             await asyncio.sleep(RETRY_DELAY_SECONDS)
-        self._history.unknown(call, code)
+        self._history.record_unknown_outcome(call, code)
         return None
 
 

@@ -45,44 +45,48 @@ class Operators:
 
     async def rotate(self) -> None:
         """Return once every module has a new domain key and none has the old one."""
-        self._clients = [self._at.client_of(name) for name in MODULES]
+        self._clients = [self._at.make_module_client(name) for name in MODULES]
         running = [self._at.tools.start(client.run()) for client in self._clients]
-        await self._changed(ChangeParameters(DomainSettings(0)), lambda state: state.parameters.retirement_ms == 0)
-        await self._ordered(RotationAction.BEGIN, lambda status: status.number > 0)
-        old = self._at.published().state.newest_key_id
-        await self._changed(AddDomainKey(), lambda state: state.newest_key_id != old)
-        await self._changed(RetireDomainKey(old), lambda state: old in state.retired_key_ids)
-        await self._changed(None, lambda state: state.find_domain_key(old) is None, old)
-        await self._ordered(None, lambda status: status.stage == "dropped")
+        await self._install_change(
+            ChangeParameters(DomainSettings(0)), lambda state: state.parameters.retirement_ms == 0
+        )
+        await self._drive_rotation_until(RotationAction.BEGIN, lambda status: status.number > 0)
+        old = self._at.read_published_domain().state.newest_key_id
+        await self._install_change(AddDomainKey(), lambda state: state.newest_key_id != old)
+        await self._install_change(RetireDomainKey(old), lambda state: old in state.retired_key_ids)
+        await self._install_change(None, lambda state: state.find_domain_key(old) is None, old)
+        await self._drive_rotation_until(None, lambda status: status.stage == "dropped")
         for task in running:
             task.cancel()
 
-    async def _changed(
+    async def _install_change(
         self, change: DomainChange | None, done: Callable[[DomainState], bool], dropping: bytes = b""
     ) -> None:
         """Return once every module has installed a change, or the drop of a domain key."""
         async with asyncio.TaskGroup() as rivals:
             for client, randomness in zip(self._clients, self._dice, strict=True):
                 rivals.create_task(
-                    self._until(
-                        lambda: done(self._at.published().state),
-                        lambda client=client, randomness=randomness: self._try(client, randomness, change, dropping),  # type: ignore[misc]
+                    self._retry_until(
+                        lambda: done(self._at.read_published_domain().state),
+                        lambda client=client, randomness=randomness: self._try_change(
+                            client, randomness, change, dropping
+                        ),  # type: ignore[misc]
                     )
                 )
 
-    async def _try(
+    async def _try_change(
         self, client: ModuleClient, randomness: SeededRandomness, change: DomainChange | None, dropping: bytes
     ) -> None:
         answer = await client.send_admin_request(
-            Propose(approve_change(self._at, change or await self._drop(dropping), randomness))
+            Propose(approve_change(self._at, change or await self._make_drop_change(dropping), randomness))
         )
         assert isinstance(answer, DomainTokenResponse)
         self._at.proposed.append(answer.token)
         await self._at.install(answer.token)
 
-    async def _drop(self, domain_key: bytes) -> DropDomainKey:
+    async def _make_drop_change(self, domain_key: bytes) -> DropDomainKey:
         # A key that is found and rewrapped only now needs another backup, or another waiver.
-        await self._ordered(RotationAction.WAIVE_BACKUP, lambda status: not status.obstacles)
+        await self._drive_rotation_until(RotationAction.WAIVE_BACKUP, lambda status: not status.obstacles)
         offers = []
         for client in self._clients:
             answer = await client.send_admin_request(MakeOffer(domain_key))
@@ -91,9 +95,11 @@ class Operators:
             offers.append((client.greeting.module, answer.offer))
         return DropDomainKey(domain_key, tuple(offer for _, offer in sorted(offers)), ())
 
-    async def _ordered(self, action: RotationAction | None, done: Callable[[RotationStatus], bool]) -> None:
+    async def _drive_rotation_until(
+        self, action: RotationAction | None, done: Callable[[RotationStatus], bool]
+    ) -> None:
         """Wait until the rotation reaches a state, sending the command ``action`` if one is given."""
-        network, alice = self._at.network.of(self._at.tools), self._at.founders[0]
+        network, alice = self._at.network.make_node(self._at.tools), self._at.founders[0]
         found: list[RotationStatus] = []
 
         async def attempt() -> None:
@@ -102,9 +108,9 @@ class Operators:
                 signed = sign_rotation_command(found[-1], action, alice.to_operator().id, alice.key)
                 found.append(await send_rotation_command(network, COORDINATOR, signed))
 
-        await self._until(lambda: bool(found) and done(found[-1]), attempt)
+        await self._retry_until(lambda: bool(found) and done(found[-1]), attempt)
 
-    async def _until(self, done: Callable[[], bool], attempt: Callable[[], Awaitable[None]]) -> None:
+    async def _retry_until(self, done: Callable[[], bool], attempt: Callable[[], Awaitable[None]]) -> None:
         pause = INITIAL_BACKOFF_SECONDS
         while not done():
             try:
@@ -118,7 +124,7 @@ class Operators:
 
 def approve_change(at: Installation, change: DomainChange, randomness: SeededRandomness) -> bytes:
     """Return a request for a change of the published state, signed by a quorum."""
-    view = at.published()
+    view = at.read_published_domain()
     expires = at.clocks["tools"].now() + REQUEST_LIFETIME_MS
     request = change_request.CODEC.encode(
         ChangeRequest(view.domain, view.hash, change, expires, randomness.generate_bytes(16))

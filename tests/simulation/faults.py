@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import permutations
 
-from tests.simulation.installation import HOST_OF, HOSTS, MODULES, SIMULATED_SERVICES, Installation
+from tests.simulation.installation import HOST_BY_SERVICE, HOSTS, MODULES, SIMULATED_SERVICES, Installation
 
 NORMAL_LATENCY_SECONDS = (0.00005, 0.002)
 HIGH_LATENCY_SECONDS = (0.001, 0.3)
@@ -17,7 +17,7 @@ CONNECTED_PAIRS.append(("cryptography", "authentication"))
 DIRECTIONS = list(permutations(HOSTS, 2))
 """Every pair of source and target host."""
 DISKS = (*MODULES, "domain")
-NEVER = 1_000_000_000
+UNREACHABLE_WRITE_COUNT = 1_000_000_000
 
 
 class FaultInjector:
@@ -36,7 +36,7 @@ class FaultInjector:
         loop = asyncio.get_running_loop()
         until = loop.time() + seconds
         faults = [self._kill, self._kill, self._pause, self._cut, self._sever, self._delay, self._drop, self._set_clock]
-        faults += [self._cut_power, self._part_hosts, self._lose_host]
+        faults += [self._cut_power, self._partition_hosts, self._lose_host]
         while loop.time() < until:
             fault = self._dice.choice(faults)
             self._at.network.add_to_trace("faults", fault.__name__, "", 0)
@@ -47,7 +47,7 @@ class FaultInjector:
         """Return once all faults are repaired. Processes that die later are still restarted."""
         await asyncio.gather(*self._repairs)
         for disk in self._at.disks.values():
-            disk.cut_power_at(NEVER)
+            disk.cut_power_at(UNREACHABLE_WRITE_COUNT)
 
     def stop(self) -> None:
         """Stop restarting processes."""
@@ -58,7 +58,7 @@ class FaultInjector:
         while True:
             await asyncio.sleep(self._dice.uniform(0.02, 0.2))
             for name, role in self._at.roles.items():
-                if not role.process.alive and HOST_OF[name] not in self._lost:
+                if not role.process.alive and HOST_BY_SERVICE[name] not in self._lost:
                     await self._at.start(name)
 
     async def _cut_power(self, _seconds: float) -> None:
@@ -82,27 +82,27 @@ class FaultInjector:
         await asyncio.sleep(seconds)
         self._at.network.heal(*pair)
 
-    async def _part_hosts(self, seconds: float) -> None:
+    async def _partition_hosts(self, seconds: float) -> None:
         """Partition the hosts in one or both directions, without closing any connection."""
-        with self._parted(self._dice.choice((DIRECTIONS[:1], DIRECTIONS[1:], DIRECTIONS))):
+        with self._block_traffic(self._dice.choice((DIRECTIONS[:1], DIRECTIONS[1:], DIRECTIONS))):
             await asyncio.sleep(seconds)
 
     async def _lose_host(self, seconds: float) -> None:
         """Make a host and all its processes vanish, without notifying the other host."""
         host = self._dice.choice(list(HOSTS))
         self._lost.append(host)
-        with self._parted(DIRECTIONS):
+        with self._block_traffic(DIRECTIONS):
             self._at.kill_host(host)
             await asyncio.sleep(seconds)
         self._lost.remove(host)
 
     @contextmanager
-    def _parted(self, directions: list[tuple[str, str]]) -> Iterator[None]:
+    def _block_traffic(self, directions: list[tuple[str, str]]) -> Iterator[None]:
         for direction in directions:
-            self._at.network.part(*direction)
+            self._at.network.partition(*direction)
         yield
         for direction in directions:
-            self._at.network.join(*direction)
+            self._at.network.end_partition(*direction)
 
     async def _delay(self, seconds: float) -> None:
         self._at.network.delay = HIGH_LATENCY_SECONDS

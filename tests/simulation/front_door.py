@@ -27,19 +27,19 @@ class FrontDoor:
         self._network = network
         self._open: tuple[SimProcess, KmsApplication] | None = None
 
-    def opened(self, process: SimProcess, application: KmsApplication) -> None:
+    def attach_front_end(self, process: SimProcess, application: KmsApplication) -> None:
         """Pass requests to this front end from now on, until it dies."""
         self._open = (process, application)
 
     async def send(self, request: AWSRequest) -> tuple[int, dict[str, str], dict[str, Any]]:
         """Return the status, headers and content of the response; raises NoAnswer."""
-        await asyncio.sleep(self._network.latency())
+        await asyncio.sleep(self._network.draw_latency())
         if self._open is None or not self._open[0].alive:
             raise NoAnswer
         process, application = self._open
         sent, client = convert_request(request), ResponseWaiter()
         self._network.add_to_trace("client", process.name, request.headers["X-Amz-Target"], len(sent.body))
-        process.when_killed(partial(_fail_request, client.answered))
+        process.add_kill_callback(partial(_fail_request, client.answered))
         process.start(_call_application(application, sent, client))
         try:
             async with asyncio.timeout(CLIENT_TIMEOUT_SECONDS):
@@ -47,7 +47,7 @@ class FrontDoor:
         except TimeoutError:
             raise NoAnswer from None
         self._network.add_to_trace(process.name, "client", str(answer.status), len(answer.body))
-        await asyncio.sleep(self._network.latency())
+        await asyncio.sleep(self._network.draw_latency())
         return answer.status, dict(answer.headers), json.decode(answer.body) if answer.body else {}
 
 

@@ -78,7 +78,7 @@ HOSTS = {
     "host-1": (MODULES[0], COORDINATOR, AUTHENTICATION, CRYPTOGRAPHY),
     "host-2": (MODULES[1], OTHER_AUTHENTICATION, OTHER_FRONT_END),
 }
-HOST_OF = {role: host for host, roles in HOSTS.items() for role in roles}
+HOST_BY_SERVICE = {role: host for host, roles in HOSTS.items() for role in roles}
 PERMISSIONS = {
     "alice": frozenset({Permission.GOVERN}),
     "bob": frozenset({Permission.GOVERN}),
@@ -121,16 +121,16 @@ class PoweredDisk:
 
     def write(self, name: str, content: bytes) -> None:
         """Replace the content, or die."""
-        with self._power():
+        with self._kill_on_power_cut():
             self._disk.write(name, content)
 
     def remove(self, name: str) -> None:
         """Remove the file, or die."""
-        with self._power():
+        with self._kill_on_power_cut():
             self._disk.remove(name)
 
     @contextmanager
-    def _power(self) -> Iterator[None]:
+    def _kill_on_power_cut(self) -> Iterator[None]:
         try:
             yield
         except PowerCut:
@@ -187,8 +187,8 @@ class Installation:
         self.loop = loop
         self.seed = seed
         self.history = History()
-        self.network = SimNetwork(loop, seed, self._seen)
-        self.network.hosts = HOST_OF
+        self.network = SimNetwork(loop, seed, self._record_and_describe_message)
+        self.network.hosts = HOST_BY_SERVICE
         self.front_door = FrontDoor(self.network)
         self._doors = {CRYPTOGRAPHY: self.front_door, OTHER_FRONT_END: FrontDoor(self.network)}
         self.founders = tuple(
@@ -204,8 +204,8 @@ class Installation:
         self._world = RotationResources(
             keys=self.keys,
             rotations=self.rotations,
-            latency=self.network.latency,
-            seen=self._written,
+            latency=self.network.draw_latency,
+            seen=self._record_write,
             modules=MODULES,
         )
         self.tokens = MemoryTokenRepository()
@@ -224,34 +224,34 @@ class Installation:
         self.roles: dict[str, SimulatedProcessSpec] = {}
         self.credentials: dict[AccountId, tuple[str, str]] = {}
 
-    async def found(self) -> None:
+    async def set_up(self) -> None:
         """Set everything up as ``keystead up`` does in an empty directory."""
         for name in MODULES:
-            await self.add_role(name, self._module)
-        clients = {name: self.client_of(name) for name in MODULES}
+            await self.add_service(name, self._start_module)
+        clients = {name: self.make_module_client(name) for name in MODULES}
         running = [self.tools.start(client.run()) for client in clients.values()]
         randomness = SeededRandomness(self.seed, "tools")
         clock = self.clocks["tools"]
-        encoded = await create_domain(clients, self.founders, self._pinned, clock, randomness)
+        encoded = await create_domain(clients, self.founders, self._pin_domain, clock, randomness)
         publish_genesis_document(self.disks["domain"], encoded)
         self.record_installed_states()
-        await self.add_role(COORDINATOR, self._coordinator)
+        await self.add_service(COORDINATOR, self._start_coordinator)
         token = await propose_first_domain_key(clients[MODULES[0]], encoded, self.founders, clock, randomness)
         await self.install(token)
         for task in running:
             task.cancel()
         store = CredentialStore(self.disks[AUTHENTICATION], SeededRandomness(self.seed, "credentials"))
         self.credentials = {account: store.create_root(account) for account in (ACCOUNT, OTHER_ACCOUNT)}
-        await self.add_role(AUTHENTICATION, self._authentication)
-        await self.add_role(OTHER_AUTHENTICATION, self._authentication)
-        await self.add_role(CRYPTOGRAPHY, self._cryptography)
+        await self.add_service(AUTHENTICATION, self._start_authentication_service)
+        await self.add_service(OTHER_AUTHENTICATION, self._start_authentication_service)
+        await self.add_service(CRYPTOGRAPHY, self._start_front_end)
 
-    async def second_front_end(self) -> FrontDoor:
+    async def start_second_front_end(self) -> FrontDoor:
         """Start another front end, and return its address for clients."""
-        await self.add_role(OTHER_FRONT_END, self._cryptography)
+        await self.add_service(OTHER_FRONT_END, self._start_front_end)
         return self._doors[OTHER_FRONT_END]
 
-    async def add_role(
+    async def add_service(
         self, name: str, start: Callable[[SimProcess, SimClock, SeededRandomness], Awaitable[None]]
     ) -> None:
         """Add a service and start its process."""
@@ -275,7 +275,7 @@ class Installation:
     def kill_host(self, host: str) -> None:
         """Kill every process of a host."""
         for name, role in self.roles.items():
-            if HOST_OF[name] == host:
+            if HOST_BY_SERVICE[name] == host:
                 role.process.kill()
 
     def end(self) -> None:
@@ -283,13 +283,15 @@ class Installation:
         for process in (self.tools, *(role.process for role in self.roles.values())):
             process.kill()
 
-    def client_of(self, module: str) -> ModuleClient:
+    def make_module_client(self, module: str) -> ModuleClient:
         """Return a client of a module for the operators' tools."""
-        return ModuleClient(self.network.of(self.tools), module, SeededRandomness(self.seed, f"client of {module}"))
+        return ModuleClient(
+            self.network.make_node(self.tools), module, SeededRandomness(self.seed, f"client of {module}")
+        )
 
     def record_disks(self) -> None:
         """Record all files on disks, except the root slots, which belong to the modules."""
-        self.history.expose(
+        self.history.record_exposures(
             Exposure(f"disk of {disk}: {name}", content)
             for disk, files in self.disks.items()
             for name, content in files.snapshot().items()
@@ -315,13 +317,13 @@ class Installation:
                     version=current.state.version,
                     token=current.hash,
                     predecessor=b"" if submission is None else submission.predecessor,
-                    signers=GOVERNORS if submission is None else self._signers(submission.token),
+                    signers=GOVERNORS if submission is None else self._find_signers(submission.token),
                     governors=GOVERNORS,
                     needed=len(GOVERNORS),
                 )
             )
 
-    def _signers(self, token: bytes) -> frozenset[str]:
+    def _find_signers(self, token: bytes) -> frozenset[str]:
         """Return the operators who signed the request for a token; raises SignatureError."""
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
         found = set()
@@ -337,40 +339,42 @@ class Installation:
                     found.add(founder.name)
         return frozenset(found)
 
-    def _written(self, change: KeyChange) -> None:
+    def _record_write(self, change: KeyChange) -> None:
         """Record a write to the key repository."""
         self.written.append(change)
         sealed = [change.head, *(token.token for token in change.tokens)]
-        self.history.expose(Exposure("key repository", content) for content in sealed)
+        self.history.record_exposures(Exposure("key repository", content) for content in sealed)
         for content, kind in zip(
             sealed, [SealedContentType.KEY_HEAD, *[SealedContentType.KEY_TOKEN] * len(change.tokens)], strict=True
         ):
             envelope = Envelope.decode(content, kind)
             self.history.sealings.append(Sealing(envelope.domain_key, envelope.nonce, content))
 
-    def _pinned(self, domain: DomainId) -> None:
+    def _pin_domain(self, domain: DomainId) -> None:
         self.pin = domain
 
-    def _seen(self, message: bytes) -> str:
+    def _record_and_describe_message(self, message: bytes) -> str:
         self.history.exposures.append(Exposure("network", message))
         return f"kind-{message[0]}" if message else "empty"
 
-    def founder(self, name: str) -> InitialOperator:
+    def get_founder(self, name: str) -> InitialOperator:
         """Return a founder by name."""
         return next(founder for founder in self.founders if founder.name == name)
 
-    def pool(
+    def make_module_pool(
         self, name: str, process: SimProcess, view: DomainDirectory, clock: SimClock, randomness: SeededRandomness
     ) -> ModulePool:
         """Return an operator's module pool."""
         near, remote = _split_local_and_remote(name, MODULES)
-        return ModulePool(self.network.of(process), near, self._identity(name), view, clock, randomness, remote)
+        return ModulePool(
+            self.network.make_node(process), near, self._make_operator_identity(name), view, clock, randomness, remote
+        )
 
-    def _identity(self, name: str) -> OperatorIdentity:
-        founder = self.founder(name)
+    def _make_operator_identity(self, name: str) -> OperatorIdentity:
+        founder = self.get_founder(name)
         return OperatorIdentity(operator=founder.to_operator().id, key=founder.key)
 
-    async def _module(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
+    async def _start_module(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         disk = PoweredDisk(self.disks[process.name], process)
         state_store = open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
         event_log = EventLog(_RecordingLogSink(self.history, process.name), clock)
@@ -380,21 +384,22 @@ class Installation:
         module.vault.permitted_level.raise_to(MAX_SUPPORTED_FORMAT_LEVEL)  # as a coordinator does
         module.resume()
         self.modules[process.name] = module
-        await self.network.of(process).listen(process.name, lambda: ModuleHandler(module))
+        await self.network.make_node(process).listen(process.name, lambda: ModuleHandler(module))
 
-    def published_version(self) -> int:
+    def read_published_version(self) -> int:
         """Return the newest published version."""
-        return self.published().state.version
+        return self.read_published_domain().state.version
 
-    async def _coordinator(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
-        view = self.view()
+    async def _start_coordinator(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
+        view = self.open_domain_directory()
         ledger = DomainTokenChain(view.genesis, view.domain)
         documents = DomainTokenFiles(PoweredDisk(self.disks["domain"], process))
-        tokens = SlowTokenRepository(self.tokens, self.network.latency)
-        coordinator = Coordinator(ledger, tokens, self.keys, documents, clock, self._reported)
-        network = self.network.of(process)
+        tokens = SlowTokenRepository(self.tokens, self.network.draw_latency)
+        coordinator = Coordinator(ledger, tokens, self.keys, documents, clock, self._trace_coordinator_event)
+        network = self.network.make_node(process)
         installers = [
-            DomainTokenInstaller(coordinator, network, name, clock, randomness, self._reported) for name in MODULES
+            DomainTokenInstaller(coordinator, network, name, clock, randomness, self._trace_coordinator_event)
+            for name in MODULES
         ]
         await coordinator.resume_token_installation()
         for installer in installers:
@@ -404,28 +409,32 @@ class Installation:
             coordinator,
             self._world,
             network,
-            self._identity(COORDINATOR),
+            self._make_operator_identity(COORDINATOR),
             clock,
             randomness,
-            self._reported,
+            self._trace_coordinator_event,
         )
         handler = RequestHandler(coordinator, installers, rotating)
         await network.listen(COORDINATOR, lambda: OperatorConnection(handler))
 
-    def _reported(self, event: str, **_fields: object) -> None:
+    def _trace_coordinator_event(self, event: str, **_fields: object) -> None:
         self.network.add_to_trace(COORDINATOR, "log", event, 0)
 
     async def install(self, token: bytes) -> None:
         """Submit a token to the coordinator as alice, and return once it is installed."""
         alice = self.founders[0]
         submission = sign_request_to_install_token(token, alice.to_operator().id, alice.key)
-        await install_domain_token(self.network.of(self.tools), COORDINATOR, submission)
+        await install_domain_token(self.network.make_node(self.tools), COORDINATOR, submission)
 
-    async def _authentication(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
-        view = self.view()
-        network = self.network.of(process)
+    async def _start_authentication_service(
+        self, process: SimProcess, clock: SimClock, randomness: SeededRandomness
+    ) -> None:
+        view = self.open_domain_directory()
+        network = self.network.make_node(process)
         modules = [module for group in _split_local_and_remote(process.name, MODULES) for module in group]
-        session = ModuleSessionWithoutRequests(network, modules, self._identity(process.name), view, clock, randomness)
+        session = ModuleSessionWithoutRequests(
+            network, modules, self._make_operator_identity(process.name), view, clock, randomness
+        )
         credentials = CredentialStore(self.disks[AUTHENTICATION], randomness)
         authenticator = Authenticator(credentials, frozenset({REGION, OTHER_REGION}), randomness)
         storage = StorageAuthorizer(
@@ -436,7 +445,7 @@ class Installation:
             randomness,
         )
         vouching = CachingMacKeyProvider({REGION: session, OTHER_REGION: session})
-        founder = self.founder(process.name)
+        founder = self.get_founder(process.name)
         handover = IdentityStorePeerHandler(credentials, lambda: view.state, founder.to_operator().id, founder.key)
         process.start(session.run())
         process.start(poll_for_new_domain_tokens(view, lambda _: None))
@@ -445,14 +454,14 @@ class Installation:
             lambda: ClientConnection(authenticator, storage, vouching, lambda: view.state, handover, clock, randomness),
         )
 
-    async def _cryptography(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
-        view = self.view()
-        pool = self.pool(process.name, process, view, clock, randomness)
-        founder = self.founder(process.name)
-        network = self.network.of(process)
+    async def _start_front_end(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
+        view = self.open_domain_directory()
+        pool = self.make_module_pool(process.name, process, view, clock, randomness)
+        founder = self.get_founder(process.name)
+        network = self.network.make_node(process)
         near, remote = _split_local_and_remote(process.name, (AUTHENTICATION, OTHER_AUTHENTICATION))
         authentication = AuthenticationClient(network, near[0], founder.to_operator().id, founder.key, remote)
-        repository = SlowRepository(self.keys, self.network.latency, self._written)
+        repository = SlowRepository(self.keys, self.network.draw_latency, self._record_write)
         cache = RecordsCache(repository, clock, CacheVersionTable(randomness))
         modules = KeyStoreRelay(pool, KeyStoreClient(network, ""))
         admission = AdmissionController(clock, dict.fromkeys(REQUEST_QUOTAS, inf))
@@ -460,31 +469,31 @@ class Installation:
         health = HealthCheck([pool.has_responsive_module], authentication.can_authenticate, [repository], clock)
         executions = dict.fromkeys((REGION, OTHER_REGION), execution)
         application = KmsApplication(
-            authentication, admission, executions, health, RequestIdGenerator(randomness), self._failed
+            authentication, admission, executions, health, RequestIdGenerator(randomness), self._trace_front_end_failure
         )
         process.start(pool.run())
         process.start(poll_for_new_domain_tokens(view, lambda _: None))
         process.start(authentication.run())
-        self._doors[process.name].opened(process, application)
+        self._doors[process.name].attach_front_end(process, application)
 
-    def _failed(self, _request_id: str, kind: str) -> None:
+    def _trace_front_end_failure(self, _request_id: str, kind: str) -> None:
         self.network.add_to_trace(CRYPTOGRAPHY, "log", kind, 0)
 
-    def view(self) -> DomainDirectory:
+    def open_domain_directory(self) -> DomainDirectory:
         """Return a new view of the domain from the published files."""
         assert self.pin is not None
         return DomainDirectory(self.disks["domain"], self.pin)
 
-    def published(self) -> DomainDirectory:
+    def read_published_domain(self) -> DomainDirectory:
         """Return the view of the domain that operators' tools share, which verifies each token once."""
-        self._published = self._published or self.view()
+        self._published = self._published or self.open_domain_directory()
         self._published.refresh()
         return self._published
 
 
 def _split_local_and_remote(role: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return the services on the same host, and those on other hosts."""
-    near = [other for other in others if HOST_OF[other] == HOST_OF[role]]
+    near = [other for other in others if HOST_BY_SERVICE[other] == HOST_BY_SERVICE[role]]
     return near, [other for other in others if other not in near]
 
 

@@ -14,7 +14,7 @@ from tests.simulation.installation import ACCOUNT, MODULES, Installation
 from tests.simulators.attacker import Attacker
 from tests.simulators.history import AttackerDecryption, CallResponse, History
 from tests.simulators.loop import SimLoop, simulate
-from tests.simulators.policies import policy_allowing_shredding
+from tests.simulators.policies import make_shreddable_policy
 from tests.simulators.workload import ClientRequest, Workload
 
 SECRET = b"attack at dawn"
@@ -33,7 +33,7 @@ class Owner:
 
     async def shred(self) -> None:
         """Create and use both keys; return once the shredding of one is acknowledged."""
-        self.doomed, self.kept = [await self._made() for _ in range(2)]
+        self.doomed, self.kept = [await self._create_key_with_ciphertext() for _ in range(2)]
         await self._call_until_success(ClientRequest("Keystead.ShredKey", {"KeyId": self.doomed}))
         self.at.history.ended[self.doomed] = self.at.loop.time()
 
@@ -64,12 +64,12 @@ class Owner:
             attacker.records.update((head, token.token) for token in change.tokens for head in heads)
         attacker.attack()
         for key, blob in self.blobs.items():
-            if attacker.decrypts(blob) is not None:
+            if attacker.try_decrypt(blob) is not None:
                 self.at.history.openings.append(AttackerDecryption(KeyId(key), self.at.loop.time()))
 
-    async def _made(self) -> str:
+    async def _create_key_with_ciphertext(self) -> str:
         created = await self._call_until_success(
-            ClientRequest("CreateKey", {"Policy": policy_allowing_shredding(ACCOUNT)})
+            ClientRequest("CreateKey", {"Policy": make_shreddable_policy(ACCOUNT)})
         )
         encrypted = await self._call_until_success(
             ClientRequest("Encrypt", {"KeyId": created.key_id, "Plaintext": SECRET})
@@ -89,7 +89,7 @@ def _select_module_files(image: Mapping[str, bytes]) -> dict[str, bytes]:
     return {name: content for name, content in image.items() if name == FILE_NAME or name.startswith("root-slot")}
 
 
-CLIENTS = 2
+CLIENT_COUNT = 2
 FAULTY_SECONDS = 3.0
 QUIET_SECONDS = 3.0
 HORIZON_SECONDS = 300.0
@@ -118,14 +118,14 @@ def run_history(seed: int) -> HistoryRun:
 async def _run(seed: int, installations: list[Installation]) -> HistoryRun:
     at = Installation(seed)
     installations.append(at)
-    await at.found()
-    workloads = [Workload(f"client {number}", seed) for number in range(CLIENTS)]
+    await at.set_up()
+    workloads = [Workload(f"client {number}", seed) for number in range(CLIENT_COUNT)]
     clients = [
         Client(f"client {number}", at.front_door, at.credentials[ACCOUNT], at.clocks["clients"], at.history)
-        for number in range(CLIENTS)
+        for number in range(CLIENT_COUNT)
     ]
     pairs = list(zip(clients, workloads, strict=True))
-    busy = [asyncio.create_task(client.follow(workload.steps())) for client, workload in pairs]
+    busy = [asyncio.create_task(client.run_script(workload.generate_requests())) for client, workload in pairs]
     looking = asyncio.create_task(_observe_installed_states(at))
     owner = Owner(at, Client("owner", at.front_door, at.credentials[ACCOUNT], at.clocks["clients"], at.history))
     changing = asyncio.create_task(_shred_and_rotate(at, owner))
@@ -140,7 +140,7 @@ async def _run(seed: int, installations: list[Installation]) -> HistoryRun:
     await asyncio.sleep(QUIET_SECONDS)
     at.history.closing = at.loop.time()
     for client, workload in pairs:
-        await client.follow(workload.read_again())
+        await client.run_script(workload.read_again())
     await owner.read_again()
     owner.steal_copies()
     assert owner.kept in [opening.key_id for opening in at.history.openings], (
@@ -152,7 +152,7 @@ async def _run(seed: int, installations: list[Installation]) -> HistoryRun:
     at.record_disks()
     at.end()
     calls = [str(call) for call in at.history.calls]
-    return HistoryRun(at.history, [*at.network.trace, *calls, at.history.trace().hex()], weakref.ref(at.loop))
+    return HistoryRun(at.history, [*at.network.trace, *calls, at.history.compute_digest().hex()], weakref.ref(at.loop))
 
 
 async def _shred_and_rotate(at: Installation, owner: Owner) -> None:

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
-from tests.effort import choose_repetitions, fresh_seed
-from tests.simulators.checks.linearizability import Call, Impossible, is_linearizable
+from tests.effort import choose_repetitions, use_random_seed
+from tests.simulators.checks.linearizability import Call, ImpossibleResponseError, is_linearizable
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore
 from tests.simulators.simulated_host import SeededRandomness, SimClock, SimProcess
@@ -21,10 +21,10 @@ from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make
 
 NAMES = ("one", "two")
 CALLS = ("put", "put", "tag", "untag", "rewrap", "describe", "copy", "delete", "get", "get", "range", "tags")
-GONE = "gone"
+NOT_FOUND_OUTCOME = "gone"
 
 
-def request_of(what, keys):
+def make_s3_request(what, keys):
     """Return method, path, headers and body of a call."""
     kind, name, value = what
     path, key = f"/bucket/{name}", {KMS_KEY_HEADER: keys[int(value) % 2]}
@@ -40,7 +40,7 @@ def request_of(what, keys):
             {"x-amz-copy-source": path[1:], "x-amz-metadata-directive": "REPLACE", "content-type": value, **key},
             b"",
         ),
-        "copy": ("PUT", path, {"x-amz-copy-source": f"bucket/{other(name)}", **key}, b""),
+        "copy": ("PUT", path, {"x-amz-copy-source": f"bucket/{get_copy_source(name)}", **key}, b""),
         "delete": ("DELETE", path, {}, b""),
         "get": ("GET", path, {}, b""),
         "range": ("GET", path, {"range": "bytes=0-"}, b""),
@@ -48,10 +48,10 @@ def request_of(what, keys):
     }[kind]
 
 
-def told(what, answer):
+def interpret_response(what, answer):
     """Return what an answer says about an object; None if it leaves open what happened."""
     if answer.status == 404:
-        return GONE
+        return NOT_FOUND_OUTCOME
     if answer.status == 503 or (what[0] == "rewrap" and answer.status == 400):  # before the upgrade is finished
         return None
     if answer.status >= 300:
@@ -79,19 +79,19 @@ EFFECTS = {
     "describe": lambda one, value, key: (one[0], value, key, one[3]),
 }
 """Content, type, key and tag of an object after a call; None if there is none."""
-ANSWERS = {
+EXPECTED_RESPONSES = {
     "get": lambda one: (*one[:3], int(bool(one[3]))),
     "range": lambda one: (*one[:3], int(bool(one[3]))),
     "tags": lambda one: ("tags", one[3]) if one[3] else ("tags",),
 }
 
 
-def other(name):
+def get_copy_source(name):
     """Return the object that is copied to this one."""
     return NAMES[name == NAMES[0]]
 
 
-def steps(calls):
+def split_copy_calls(calls):
     """Yield the calls with copies in two steps, because others may change the source before the copy is there."""
     for one in calls:
         if one.what[0] == "copy":
@@ -99,24 +99,24 @@ def steps(calls):
         yield one
 
 
-def after(keys, state, one):
+def apply_call(keys, state, one):
     """Return the state after a call: both objects, and what copies have read."""
     (kind, name, value), objects, sources = one.what, dict(zip(NAMES, state, strict=False)), dict(state[2])
     before, answer = objects[name], "done"
     if kind == "read":
-        return (*state[:2], tuple(sorted({**sources, value: objects[other(name)]}.items())))
+        return (*state[:2], tuple(sorted({**sources, value: objects[get_copy_source(name)]}.items())))
     if kind == "copy":
         if value not in sources:
-            raise Impossible
+            raise ImpossibleResponseError
         before = sources.pop(value)
     if before is None and kind not in ("put", "delete"):
-        answer = GONE
-    elif kind in ANSWERS:
-        answer = ANSWERS[kind](before)
+        answer = NOT_FOUND_OUTCOME
+    elif kind in EXPECTED_RESPONSES:
+        answer = EXPECTED_RESPONSES[kind](before)
     else:
         objects[name] = EFFECTS[kind](before, value, keys[int(value) % 2])
     if one.answer not in (None, answer):
-        raise Impossible
+        raise ImpossibleResponseError
     return (*objects.values(), tuple(sorted(sources.items())))
 
 
@@ -127,7 +127,7 @@ class Hosts:
         self.loop, self.dice, self.level = asyncio.get_running_loop(), Random(seed), level
         self.store, self.randomness = SimObjectStore(self.dice), SeededRandomness(seed, "service")
         self.vault = FakeKms(self.randomness)
-        self.keys = [self.vault.make(1), self.vault.make(2)]
+        self.keys = [self.vault.create_key(1), self.vault.create_key(2)]
         self.calls = []
         self.services = [self.start(), self.start()]
 
@@ -143,50 +143,54 @@ class Hosts:
         self.services[place][0].kill()
         self.services[place] = self.start()
 
-    def ask(self, *what):
+    def start_call(self, *what):
         """Have a service serve a call."""
         process, service = self.dice.choice(self.services)
         self.calls.append(Call(self.loop.time(), what))
         return process.start(self._serve(service, what, len(self.calls) - 1))
 
     async def _serve(self, service, what, place):
-        answer = told(what, await send_s3_request(service, *request_of(what, self.keys)))
+        answer = interpret_response(what, await send_s3_request(service, *make_s3_request(what, self.keys)))
         if answer is not None:
             self.calls[place] = replace(self.calls[place], ended=self.loop.time(), answer=answer)
 
 
-async def live(seed, level):
+async def run_random_history(seed, level):
     """Return the keys and the calls of a random history."""
     hosts = Hosts(seed, level)
     for name in NAMES:
-        await hosts.ask("put", name, "1")
+        await hosts.start_call("put", name, "1")
         if hosts.dice.random() < 0.8:  # otherwise the bucket has no amendments yet
-            await hosts.ask("tag", name, "2")
+            await hosts.start_call("tag", name, "2")
     for number in range(3, 12):
-        hosts.ask(hosts.dice.choice(CALLS), hosts.dice.choice(NAMES), str(number))
+        hosts.start_call(hosts.dice.choice(CALLS), hosts.dice.choice(NAMES), str(number))
         await asyncio.sleep(hosts.dice.choice((0.0, 0.001, 0.004)))
         if hosts.dice.random() < 0.05:
             hosts.kill()
     await asyncio.sleep(30.0)
     for name in NAMES:
         for kind in ("get", "tags"):
-            await hosts.ask(kind, name, "0")
+            await hosts.start_call(kind, name, "0")
     return hosts.keys, hosts.calls
 
 
-def is_explained(seed, level):
+def is_history_linearizable(seed, level):
     """Whether a random history has an order."""
-    keys, calls = simulate(lambda: live(seed, level), seed)
-    return is_linearizable(tuple(steps(calls)), (None, None, ()), lambda state, one: after(keys, state, one))
+    keys, calls = simulate(lambda: run_random_history(seed, level), seed)
+    return is_linearizable(
+        tuple(split_copy_calls(calls)), (None, None, ()), lambda state, one: apply_call(keys, state, one)
+    )
 
 
-def test_changes_of_objects_have_an_order():
+def test_concurrent_object_changes_are_linearizable():
     """Whoever writes, deletes, copies, tags, describes or rewraps at the same time."""
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         for one in range(choose_repetitions(100, 20_000)):
-            assert is_explained(seed + one, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES), f"KEYSTEAD_SEED={seed + one}"
+            assert is_history_linearizable(seed + one, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES), (
+                f"KEYSTEAD_SEED={seed + one}"
+            )
 
 
 def test_the_object_store_alone_loses_changes():
     """As long as processes of version 0.2.0 may run: this also shows that the simulation finds such faults."""
-    assert not all(is_explained(seed, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1) for seed in range(40))
+    assert not all(is_history_linearizable(seed, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1) for seed in range(40))

@@ -30,7 +30,7 @@ SEEDS = range(1, 7)
 Break = Callable[[pytest.MonkeyPatch], None]
 
 
-def forgetful_repository(patch: pytest.MonkeyPatch) -> None:
+def inject_lost_writes(patch: pytest.MonkeyPatch) -> None:
     """The repository acknowledges every fourth change without storing it."""
     apply, count = SlowRepository.apply, [0]
 
@@ -42,17 +42,17 @@ def forgetful_repository(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SlowRepository, "apply", forgets)
 
 
-def stale_cache(patch: pytest.MonkeyPatch) -> None:
+def inject_stale_cache(patch: pytest.MonkeyPatch) -> None:
     """A front end does not read its own writes."""
     patch.setattr(RecordsCache, "invalidate", lambda _self, _change: None)
 
 
-def disabled_keys_serve(patch: pytest.MonkeyPatch) -> None:
+def inject_ignored_key_state(patch: pytest.MonkeyPatch) -> None:
     """A module ignores the key's state."""
     patch.setattr(operation, "check_key_state", lambda *_: None)
 
 
-def wrong_plaintext(patch: pytest.MonkeyPatch) -> None:
+def inject_wrong_plaintext(patch: pytest.MonkeyPatch) -> None:
     """A module encrypts the wrong plaintext."""
     encryptor = DomainVault.make_encryptor
 
@@ -63,7 +63,7 @@ def wrong_plaintext(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(DomainVault, "make_encryptor", wrong)
 
 
-def keys_stored_in_clear(patch: pytest.MonkeyPatch) -> None:
+def inject_plaintext_key_storage(patch: pytest.MonkeyPatch) -> None:
     """A module stores a plaintext copy beside its encrypted file."""
     save = ModuleFile.save
 
@@ -74,7 +74,7 @@ def keys_stored_in_clear(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ModuleFile, "save", leaks)
 
 
-def marks_are_lost(patch: pytest.MonkeyPatch) -> None:
+def inject_lost_shredding_marks(patch: pytest.MonkeyPatch) -> None:
     """A module that rewraps a record drops the mark for shredding."""
     opened = vars(RecordRewrapper)["_open_record"]
 
@@ -85,32 +85,32 @@ def marks_are_lost(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RecordRewrapper, "_open_record", forgets)
 
 
-def old_generations_stay(patch: pytest.MonkeyPatch) -> None:
+def inject_retained_root_secrets(patch: pytest.MonkeyPatch) -> None:
     """A module keeps the earlier generations of its root secret."""
     patch.setattr(RootSecretsInFiles, "destroy", lambda *_: None)
 
 
-def one_signature_is_enough(patch: pytest.MonkeyPatch) -> None:
+def inject_missing_quorum_check(patch: pytest.MonkeyPatch) -> None:
     """Nobody counts signatures, and one operator acts alone."""
     patch.setattr(succession, "require_quorum", lambda *_: None)
     patch.setattr(domain_change, "GOVERNORS", frozenset({"alice"}))
 
 
-def nonces_repeat(patch: pytest.MonkeyPatch) -> None:
+def inject_nonce_reuse(patch: pytest.MonkeyPatch) -> None:
     """A module reuses nonces."""
     patch.setattr(DomainVault, "_next_nonce", lambda _: bytes(NONCE_BYTES))
 
 
 MISTAKES: dict[str, tuple[Break, str]] = {
-    "a write is lost": (forgetful_repository, "I1"),
-    "a front end does not read its own writes": (stale_cache, "I1"),
-    "disabled keys serve": (disabled_keys_serve, "I9"),
-    "another plaintext is encrypted": (wrong_plaintext, "I3"),
-    "keys rest in clear": (keys_stored_in_clear, "I4"),
-    "one signature is enough": (one_signature_is_enough, "I5"),
-    "nonces repeat": (nonces_repeat, "I8"),
-    "marks to be shredded are lost in a rotation": (marks_are_lost, "I2"),
-    "old generations of the root slot stay": (old_generations_stay, "I2"),
+    "a write is lost": (inject_lost_writes, "I1"),
+    "a front end does not read its own writes": (inject_stale_cache, "I1"),
+    "disabled keys serve": (inject_ignored_key_state, "I9"),
+    "another plaintext is encrypted": (inject_wrong_plaintext, "I3"),
+    "keys rest in clear": (inject_plaintext_key_storage, "I4"),
+    "one signature is enough": (inject_missing_quorum_check, "I5"),
+    "nonces repeat": (inject_nonce_reuse, "I8"),
+    "marks to be shredded are lost in a rotation": (inject_lost_shredding_marks, "I2"),
+    "old generations of the root slot stay": (inject_retained_root_secrets, "I2"),
 }
 
 

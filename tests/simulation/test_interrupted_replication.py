@@ -11,7 +11,7 @@ from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.replication.message import MESSAGE_CODEC, MESSAGE_CONTENTS_CODEC
 from keystead.core.replication.shared import get_primary_to_notify_of_deletion
 from keystead.identifiers import Region
-from tests.simulation.test_related_keys import ALL, SECRET, decrypts
+from tests.simulation.test_related_keys import ALL_REGIONS, SECRET, can_decrypt
 from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
@@ -24,21 +24,21 @@ CHANGES: dict[str, tuple[str, dict[str, str], Callable[[KeyMetadata], bool]]] = 
         lambda metadata: metadata.is_replica,
     ),
 }
-STEPS = 24
+STEPS_PER_HISTORY = 24
 
 
-def heads(regions: Regions, key: str) -> list[KeyMetadata]:
+def read_related_key_metadata(regions: Regions, key: str) -> list[KeyMetadata]:
     """Return the metadata of all related keys that have not ended."""
-    found = [one.key_metadata(key) for one in regions.of.values() if one.has(key)]
+    found = [one.read_key_metadata(key) for one in regions.of.values() if one.has(key)]
     return [metadata for metadata in found if not metadata.shredded]
 
 
-def agree(regions: Regions, key: str) -> None:
+def assert_related_keys_agree(regions: Regions, key: str) -> None:
     """Assert that all related keys have the same shared metadata and one primary, and that no message is pending."""
     assert not any(
-        get_primary_to_notify_of_deletion(one.key_metadata(key)) for one in regions.of.values() if one.has(key)
+        get_primary_to_notify_of_deletion(one.read_key_metadata(key)) for one in regions.of.values() if one.has(key)
     )
-    there = heads(regions, key)
+    there = read_related_key_metadata(regions, key)
     if not there:
         return
     ((primary, replicas, _),) = {
@@ -53,11 +53,11 @@ def agree(regions: Regions, key: str) -> None:
     assert len({tuple(one.material_id for one in metadata.versions) for metadata in there}) == 1
 
 
-def decrypt_each_other(regions: Regions, key: str, blobs: list[str]) -> None:
+def assert_regions_decrypt_each_other(regions: Regions, key: str, blobs: list[str]) -> None:
     """Encrypt in every region that can, and assert that each such region decrypts every ciphertext."""
-    able = [metadata.region for metadata in heads(regions, key) if metadata.state == "Enabled"]
-    blobs += [regions.done(one, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"] for one in able]
-    assert all(decrypts(regions, one, blob) for one in able for blob in blobs)
+    able = [metadata.region for metadata in read_related_key_metadata(regions, key) if metadata.state == "Enabled"]
+    blobs += [regions.call_successfully(one, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"] for one in able]
+    assert all(can_decrypt(regions, one, blob) for one in able for blob in blobs)
 
 
 @pytest.mark.parametrize("change", CHANGES)
@@ -65,17 +65,17 @@ def test_replication_may_stop_between_any_two_writes(change: str) -> None:
     """Regions still decrypt each other's ciphertexts, and exactly the acknowledged requests took effect."""
     operation, members, is_done = CHANGES[change]
     for writes in count():
-        regions = Regions(ALL)
-        key = regions.replicated(FAR)
+        regions = Regions(ALL_REGIONS)
+        key = regions.create_replicated_key(FAR)
         regions.writes.left = writes
         answered = regions.call(NEAR, operation, KeyId=key, **members).status == 200
         finished = answered and regions.settle()
         regions.writes.left = inf
-        decrypt_each_other(regions, key, [])
+        assert_regions_decrypt_each_other(regions, key, [])
         regions.restart_replication()
         assert regions.settle()
-        agree(regions, key)
-        assert is_done(regions.of[NEAR].key_metadata(key)) is answered
+        assert_related_keys_agree(regions, key)
+        assert is_done(regions.of[NEAR].read_key_metadata(key)) is answered
         if finished:
             break
     assert writes > 1
@@ -83,61 +83,63 @@ def test_replication_may_stop_between_any_two_writes(change: str) -> None:
 
 def test_a_new_primary_finds_a_replica_that_its_predecessor_did_not_list() -> None:
     """The replica was disconnected before it was listed, and missed a rotation."""
-    regions = Regions(ALL)
-    key = regions.replicated(FAR)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
     regions.of[THIRD].down = True
     for operation, members in (("RotateKeyOnDemand", {}), ("UpdatePrimaryRegion", {"PrimaryRegion": FAR})):
-        while regions.of[FAR].key_metadata(key).multi_region != regions.of[NEAR].key_metadata(key).multi_region:
+        while (
+            regions.of[FAR].read_key_metadata(key).multi_region != regions.of[NEAR].read_key_metadata(key).multi_region
+        ):
             assert not regions.settle()
-        regions.done(NEAR, operation, KeyId=key, **members)
+        regions.call_successfully(NEAR, operation, KeyId=key, **members)
     regions.of[THIRD].down = False
     assert regions.settle()
-    agree(regions, key)
-    assert len(heads(regions, key)) == len(ALL)
-    decrypt_each_other(regions, key, [])
+    assert_related_keys_agree(regions, key)
+    assert len(read_related_key_metadata(regions, key)) == len(ALL_REGIONS)
+    assert_regions_decrypt_each_other(regions, key, [])
 
 
 def test_a_region_that_missed_a_new_primary_and_a_rotation_gets_the_new_version() -> None:
     """The former primary reports only who the new primary is, which then sends the material before it is used."""
     for writes in count():
-        regions = Regions(ALL)
-        key = regions.replicated(FAR, THIRD)
+        regions = Regions(ALL_REGIONS)
+        key = regions.create_replicated_key(FAR, THIRD)
         regions.of[THIRD].down = True
-        regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+        regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
         assert not regions.settle()
-        regions.done(FAR, "RotateKeyOnDemand", KeyId=key)
+        regions.call_successfully(FAR, "RotateKeyOnDemand", KeyId=key)
         assert not regions.settle()
         regions.of[THIRD].down, regions.writes.left = False, writes
         finished = regions.settle()
         regions.writes.left = inf
-        decrypt_each_other(regions, key, [])
+        assert_regions_decrypt_each_other(regions, key, [])
         if finished:
-            agree(regions, key)
-            assert len(regions.of[THIRD].key_metadata(key).versions) > 1
+            assert_related_keys_agree(regions, key)
+            assert len(regions.of[THIRD].read_key_metadata(key).versions) > 1
             break
 
 
 @pytest.mark.parametrize("ended", [False, True])
 def test_a_replica_is_found_before_the_new_primary_learns_of_its_role(*, ended: bool) -> None:
     """The unlisted replica repeats its message until the new primary answers."""
-    regions = Regions(ALL)
-    key = regions.replicated(FAR)
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR)
+    regions.call_successfully(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
     regions.of[THIRD].down = True
     assert not regions.settle()
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     if ended:
-        regions.done(FAR, "Keystead.ShredKey", KeyId=key)
+        regions.call_successfully(FAR, "Keystead.ShredKey", KeyId=key)
     far, regions.of[THIRD].down = regions.of[FAR].domain, False
     partners, far.others = far.others, {THIRD: far.others[THIRD]}
     assert not regions.settle()
-    assert sum(not metadata.is_replica for metadata in heads(regions, key)) == 0
+    assert sum(not metadata.is_replica for metadata in read_related_key_metadata(regions, key)) == 0
     far.others = partners
     assert regions.settle()
-    agree(regions, key)
-    assert len(heads(regions, key)) == len(ALL) - ended
+    assert_related_keys_agree(regions, key)
+    assert len(read_related_key_metadata(regions, key)) == len(ALL_REGIONS) - ended
 
 
 @pytest.mark.parametrize(("seed", "ends"), [*((seed, 1) for seed in range(6)), *((seed, 5) for seed in range(6, 12))])
@@ -147,46 +149,55 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
     No message contains material for a key that is known to have ended.
     """
     dice = Random(seed)
-    regions = Regions(ALL)
-    key = regions.replicated(FAR, Policy=SHREDDABLE_POLICY)
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR, Policy=SHREDDABLE_POLICY)
+    regions.call_successfully(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
     blobs: list[str] = []
-    for _ in range(STEPS):
-        forgotten = {name for name, one in regions.of.items() if one.has(key) and _is_forgotten(one.key_metadata(key))}
+    for _ in range(STEPS_PER_HISTORY):
+        forgotten = {
+            name for name, one in regions.of.items() if one.has(key) and _is_forgotten(one.read_key_metadata(key))
+        }
         before = {name: len(one.written) for name, one in regions.of.items()}
-        _random_event(regions, key, dice, ends)
-        assert not forgotten & given_material(regions, before)
+        _apply_random_event(regions, key, dice, ends)
+        assert not forgotten & find_regions_sent_material(regions, before)
         if not any(one.down for one in regions.of.values()):
-            decrypt_each_other(regions, key, blobs)
-        assert sum(not metadata.is_replica for metadata in heads(regions, key)) <= 1
+            assert_regions_decrypt_each_other(regions, key, blobs)
+        assert sum(not metadata.is_replica for metadata in read_related_key_metadata(regions, key)) <= 1
     regions.writes.left = inf
     for each in regions.of.values():
         each.down = False
     regions.restart_replication()
     assert regions.settle()
-    agree(regions, key)
-    decrypt_each_other(regions, key, blobs)
+    assert_related_keys_agree(regions, key)
+    assert_regions_decrypt_each_other(regions, key, blobs)
 
 
 def _is_forgotten(metadata: KeyMetadata) -> bool:
     return metadata.shredded > 0 and get_primary_to_notify_of_deletion(metadata) is None
 
 
-def given_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:
+def find_regions_sent_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:
     """Return the regions that were sent material since each region had written this many messages."""
     written = [MESSAGE_CODEC.decode(each) for name, one in regions.of.items() for each in one.written[before[name] :]]
     return {MESSAGE_CONTENTS_CODEC.decode(one.contents).addressee.region for one in written if one.packages}
 
 
-def _random_event(regions: Regions, key: str, dice: Random, ends: int) -> None:
-    one: Region = dice.choice(ALL)
+def _apply_random_event(regions: Regions, key: str, dice: Random, ends: int) -> None:
+    one: Region = dice.choice(ALL_REGIONS)
     match dice.randrange(12 + ends):
         case 0 | 1:
             _attempt(regions, one, "RotateKeyOnDemand", KeyId=key)
         case 2 | 3:
-            _attempt(regions, one, "ReplicateKey", KeyId=key, ReplicaRegion=dice.choice(ALL), Policy=SHREDDABLE_POLICY)
+            _attempt(
+                regions,
+                one,
+                "ReplicateKey",
+                KeyId=key,
+                ReplicaRegion=dice.choice(ALL_REGIONS),
+                Policy=SHREDDABLE_POLICY,
+            )
         case 4 | 5:
-            _attempt(regions, one, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=dice.choice(ALL))
+            _attempt(regions, one, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=dice.choice(ALL_REGIONS))
         case 6 | 7:
             regions.of[one].down = not regions.of[one].down
         case 8 | 9:

@@ -10,16 +10,16 @@ from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAtt
 from keystead.identifiers import Region
 from tests.simulators.regions import FAR, NEAR, Regions
 
-HERE = ("place=frankfurt",)
-ONLY_HERE = {
+FRANKFURT_ATTRIBUTES = ("place=frankfurt",)
+DENY_ELSEWHERE_STATEMENT = {
     "Effect": "Deny",
     "Principal": "*",
     "Action": "kms:*",
     "Resource": "*",
-    "Condition": {"ForAllValues:StringNotEquals": {"keystead:ModuleAttributes": HERE[0]}},
+    "Condition": {"ForAllValues:StringNotEquals": {"keystead:ModuleAttributes": FRANKFURT_ATTRIBUTES[0]}},
 }
-ALLOWED = {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}
-POLICY = json.dumps({"Version": "2012-10-17", "Statement": [ALLOWED, ONLY_HERE]})
+ALLOW_STATEMENT = {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}
+POLICY = json.dumps({"Version": "2012-10-17", "Statement": [ALLOW_STATEMENT, DENY_ELSEWHERE_STATEMENT]})
 
 
 @pytest.fixture
@@ -28,49 +28,51 @@ def regions() -> Regions:
     return Regions()
 
 
-def demand(regions: Regions, region: Region, attributes: tuple[str, ...] = HERE) -> None:
+def require_module_attributes(
+    regions: Regions, region: Region, attributes: tuple[str, ...] = FRANKFURT_ATTRIBUTES
+) -> None:
     """Have a region demand the attributes of its modules, which all have them."""
     domain = regions.of[region].domain
-    parties = tuple(ModuleOrOperatorAttributes(one.id, HERE) for one in domain.state.members)
+    parties = tuple(ModuleOrOperatorAttributes(one.id, FRANKFURT_ATTRIBUTES) for one in domain.state.members)
     domain.change(ReplaceDomainAttributes(DomainAttributes(required_of_modules=attributes, parties=parties)))
     regions.wait(0)  # sessions of the new version
 
 
-def described(regions: Regions, region: Region) -> dict[str, Any]:
+def describe_placement(regions: Regions, region: Region) -> dict[str, Any]:
     """Return where a region's keys are."""
-    return regions.done(region, "Keystead.DescribePlacement")
+    return regions.call_successfully(region, "Keystead.DescribePlacement")
 
 
-def test_a_region_tells_where_its_keys_are(regions: Regions) -> None:
+def test_a_region_reports_where_its_keys_are(regions: Regions) -> None:
     """Before anybody creates one there."""
-    demand(regions, NEAR)
-    assert described(regions, NEAR) == {
+    require_module_attributes(regions, NEAR)
+    assert describe_placement(regions, NEAR) == {
         "Region": NEAR,
         "DomainVersion": regions.of[NEAR].domain.state.version,
-        "ModuleAttributes": list(HERE),
+        "ModuleAttributes": list(FRANKFURT_ATTRIBUTES),
         "OperatorAttributes": [],
         "IsInHsms": False,
     }
-    assert described(regions, FAR)["ModuleAttributes"] == []
+    assert describe_placement(regions, FAR)["ModuleAttributes"] == []
 
 
-def test_a_key_policy_keeps_a_key_where_it_may_be(regions: Regions) -> None:
+def test_a_key_policy_restricts_a_key_to_an_allowed_location(regions: Regions) -> None:
     """It cannot be created elsewhere, and is refused as soon as the region demands less."""
     refused = regions.call(NEAR, "CreateKey", Policy=POLICY)
     assert refused.error == "MalformedPolicyDocumentException"
-    demand(regions, NEAR)
-    key = regions.done(NEAR, "CreateKey", Policy=POLICY)["KeyMetadata"]["KeyId"]
-    regions.done(NEAR, "Encrypt", KeyId=key, Plaintext="c2VjcmV0")
-    demand(regions, NEAR, ())
+    require_module_attributes(regions, NEAR)
+    key = regions.call_successfully(NEAR, "CreateKey", Policy=POLICY)["KeyMetadata"]["KeyId"]
+    regions.call_successfully(NEAR, "Encrypt", KeyId=key, Plaintext="c2VjcmV0")
+    require_module_attributes(regions, NEAR, ())
     assert regions.call(NEAR, "Encrypt", KeyId=key, Plaintext="c2VjcmV0").error == "AccessDeniedException"
 
 
-def test_replicas_need_a_region_that_demands_as_much(regions: Regions) -> None:
+def test_replicas_need_a_region_with_equally_strict_placement_requirements(regions: Regions) -> None:
     """Nothing is sent to another one."""
-    demand(regions, NEAR)
-    key = regions.done(NEAR, "CreateKey", MultiRegion=True)["KeyMetadata"]["KeyId"]
+    require_module_attributes(regions, NEAR)
+    key = regions.call_successfully(NEAR, "CreateKey", MultiRegion=True)["KeyMetadata"]["KeyId"]
     refused = regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert refused.error == "UnsupportedOperationException"
-    assert HERE[0] in refused.content["message"]
-    demand(regions, FAR)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+    assert FRANKFURT_ATTRIBUTES[0] in refused.content["message"]
+    require_module_attributes(regions, FAR)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)

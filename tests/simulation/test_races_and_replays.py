@@ -30,17 +30,17 @@ from tests.simulators.coordination import CoordinationWorld, run_coordination_sc
 from tests.simulators.modules import ModuleDomain, ModuleHost
 
 ONE, OTHER = "one", "other"
-REPLAYS = 8
+REPLAY_SEED_COUNT = 8
 
 
-async def attempt(world: CoordinationWorld, request: InstallDomainTokenRequest, at: str) -> None:
+async def try_install(world: CoordinationWorld, request: InstallDomainTokenRequest, at: str) -> None:
     """Ask a coordinator to install a token, and wait for a while."""
     with suppress(InstallationDenied, TimeoutError):
         async with asyncio.timeout(4):
             await world.install(request, at)
 
 
-def token_hash(request: InstallDomainTokenRequest) -> bytes:
+def compute_token_hash(request: InstallDomainTokenRequest) -> bytes:
     """Return the hash of the token to install."""
     return domain_token.hash_token(request.token)
 
@@ -49,9 +49,9 @@ async def abandon_token(world: CoordinationWorld, request: InstallDomainTokenReq
     """Have a quorum abandon a token of version 1 at a coordinator, and wait until that is complete."""
     state = genesis.verify_genesis(world.domain.genesis)
     world.domain.founded = state, state.domain
-    approved = world.domain.approved(AbandonPendingDomainToken(token_hash(request), ()))
-    await world.operator.start(abandon_installation(world.network.of(world.operator), at, approved))
-    while (await world.status(at)).in_flight is not None:  # noqa: ASYNC110 - as in ``until``
+    approved = world.domain.make_approved_request(AbandonPendingDomainToken(compute_token_hash(request), ()))
+    await world.operator.start(abandon_installation(world.network.make_node(world.operator), at, approved))
+    while (await world.fetch_domain_status(at)).in_flight is not None:  # noqa: ASYNC110 - as in ``until``
         await asyncio.sleep(0.1)
 
 
@@ -63,17 +63,19 @@ def test_two_isolated_coordinators_do_not_fork_the_domain(seed: int) -> None:
     """
 
     async def scenario(world: CoordinationWorld) -> None:
-        rivals = {ONE: world.request(), OTHER: world.request()}
+        rivals = {ONE: world.make_install_request(), OTHER: world.make_install_request()}
         for name in rivals:
-            world.forget()
+            world.reset_repositories()
             await world.start_coordinator(name)
-        await asyncio.gather(*(attempt(world, request, name) for name, request in rivals.items()))
+        await asyncio.gather(*(try_install(world, request, name) for name, request in rivals.items()))
         hashes = {host.module.membership.installed_domain.hash for host in world.hosts}
         assert len(hashes) == 1
         if world.versions == [0, 0, 0]:
             await abandon_token(world, rivals[OTHER], OTHER)
             await world.install(rivals[ONE], OTHER)
-            assert {host.module.membership.installed_domain.hash for host in world.hosts} == {token_hash(rivals[ONE])}
+            assert {host.module.membership.installed_domain.hash for host in world.hosts} == {
+                compute_token_hash(rivals[ONE])
+            }
         assert world.versions == [1, 1, 1]
 
     run_coordination_scenario(scenario, seed, modules=3)
@@ -83,11 +85,11 @@ def test_the_seeds_cover_split_promises_and_a_single_winner() -> None:
     ends = set()
 
     async def scenario(world: CoordinationWorld) -> None:
-        rivals = {ONE: world.request(), OTHER: world.request()}
+        rivals = {ONE: world.make_install_request(), OTHER: world.make_install_request()}
         for name in rivals:
-            world.forget()
+            world.reset_repositories()
             await world.start_coordinator(name)
-        await asyncio.gather(*(attempt(world, request, name) for name, request in rivals.items()))
+        await asyncio.gather(*(try_install(world, request, name) for name, request in rivals.items()))
         ends.add(tuple(world.versions))
 
     for seed in range(8):
@@ -109,19 +111,19 @@ class RecordingHost(ModuleHost):
         return first
 
 
-def changed_domain() -> ModuleDomain:
+def make_domain_with_history() -> ModuleDomain:
     """Return a domain after additions, a retirement and a drop with new offers."""
-    domain = ModuleDomain(3, host=RecordingHost).with_key()
-    old = domain.with_retired_key()
-    domain.change(DropDomainKey(old, domain.offers(old), ()))
+    domain = ModuleDomain(3, host=RecordingHost).install_domain_key()
+    old = domain.replace_and_retire_domain_key()
+    domain.change(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
     domain.change(AddDomainKey())
     return domain
 
 
-@pytest.mark.parametrize("seed", range(REPLAYS))
+@pytest.mark.parametrize("seed", range(REPLAY_SEED_COUNT))
 def test_replayed_calls_change_nothing(seed: int) -> None:
     """Every earlier call is replayed to every module in random order, with restarts in between."""
-    domain, dice = changed_domain(), Random(seed)
+    domain, dice = make_domain_with_history(), Random(seed)
     hosts = [host for host in domain.hosts if isinstance(host, RecordingHost)]
     late = [request for host in hosts for request in host.heard]
     stands = [host.module.membership.installed_domain.hash for host in hosts]
@@ -142,15 +144,15 @@ def test_an_offline_recovery_member_catches_up_on_three_versions() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request())
-        await world.until(lambda: world.versions == [1, 1, 1])
+        await world.install(world.make_install_request())
+        await world.wait_until(lambda: world.versions == [1, 1, 1])
         old = world.state.newest_key_id
         world.modules["module-3"].kill()
         for change in (AddDomainKey(), RetireDomainKey(old), AddDomainKey()):
-            await world.install(world.request(change))
+            await world.install(world.make_install_request(change))
         assert world.versions == [4, 4, 1]
         await world.start_module(2)
-        await world.until(lambda: world.versions == [4, 4, 4])
+        await world.wait_until(lambda: world.versions == [4, 4, 4])
         awake, asleep = (
             world.hosts[0].module.membership.installed_domain,
             world.hosts[2].module.membership.installed_domain,
@@ -171,41 +173,41 @@ def test_a_member_removed_while_offline_gets_no_later_key() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request())
-        await world.until(lambda: world.versions == [1, 1, 1])
+        await world.install(world.make_install_request())
+        await world.wait_until(lambda: world.versions == [1, 1, 1])
         host = world.hosts[2]
         world.modules[host.name].kill()
         disk = host.disk.snapshot()
         for change in (RemoveMember(host.module.identity.id), AddDomainKey(), AddDomainKey()):
-            await world.install(world.request(change))
+            await world.install(world.make_install_request(change))
         for _ in range(2):
             await world.start_module(2)
-            await world.until(lambda: world.versions == [4, 4, 4])
+            await world.wait_until(lambda: world.versions == [4, 4, 4])
             assert not host.module.membership.installed_domain.keys
-            assert refused(host, messages.Propose(world.domain.approved(AddDomainKey())))
-            assert not opened(world, host)
-            rival = world.request()
-            assert refused(host, messages.PromiseSuccessor(rival.token))
+            assert is_call_rejected(host, messages.Propose(world.domain.make_approved_request(AddDomainKey())))
+            assert not list_openable_versions(world, host)
+            rival = world.make_install_request()
+            assert is_call_rejected(host, messages.PromiseSuccessor(rival.token))
             with pytest.raises(AssertionError):
-                world.domain.session("front-end", 2)
+                world.domain.negotiate_session("front-end", 2)
             world.modules[host.name].kill()
             for name, content in disk.items():
                 host.disk.write(name, content)
-        assert (await world.install(world.request())).version == 5
+        assert (await world.install(world.make_install_request())).version == 5
 
     run_coordination_scenario(scenario, modules=3)
 
 
-def refused(host: ModuleHost, request: Request) -> bool:
+def is_call_rejected(host: ModuleHost, request: Request) -> bool:
     """Whether a module refuses a call."""
     return isinstance(host.call(request), messages.ErrorResponse)
 
 
-def opened(world: CoordinationWorld, host: ModuleHost) -> list[int]:
+def list_openable_versions(world: CoordinationWorld, host: ModuleHost) -> list[int]:
     """Return the versions after the removal whose tokens the module can open with everything that it has."""
     state: DomainState = genesis.verify_genesis(world.domain.genesis)
     previous, found = state.domain, []
-    for version, token in sorted(world.published.items()):
+    for version, token in sorted(world.published_tokens.items()):
         successor: VerifiedDomainToken = succession.verify_next_domain_token(state, previous, token, None)
         state, previous = successor.state, successor.hash
         with suppress(Refusal):

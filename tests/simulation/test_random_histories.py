@@ -8,18 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.simulation.random_history import CHECKED_INVARIANTS, run_history
 from tests.simulators.invariants import check_invariants
 
-FIRST = 1
-FEW = choose_repetitions(1, 3)
+FIRST_SEED = 1
+SEED_COUNT = choose_repetitions(1, 3)
 ROOT = Path(__file__).parents[2]
-RUN_HISTORY = f"from tests.simulation.random_history import run_history; print(*run_history({FIRST}).trace, sep='\\n')"
+RUN_HISTORY_PROGRAM = (
+    f"from tests.simulation.random_history import run_history; print(*run_history({FIRST_SEED}).trace, sep='\\n')"
+)
 ENVIRONMENT = os.environ | {"PYTHONHASHSEED": "77"}
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + FEW))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + SEED_COUNT))
 def test_a_seed_gives_the_same_history_each_time(seed: int) -> None:
     """And the history violates no invariant."""
     run = run_history(seed)
@@ -30,14 +32,14 @@ def test_a_seed_gives_the_same_history_each_time(seed: int) -> None:
 def test_a_seed_gives_the_same_history_in_another_process() -> None:
     """With another hash seed, which changes the order of sets, so that any failure can be reproduced."""
     run = subprocess.run(
-        [sys.executable, "-c", RUN_HISTORY], cwd=ROOT, env=ENVIRONMENT, check=True, capture_output=True
+        [sys.executable, "-c", RUN_HISTORY_PROGRAM], cwd=ROOT, env=ENVIRONMENT, check=True, capture_output=True
     )
-    assert run.stdout.decode().splitlines() == run_history(FIRST).trace
+    assert run.stdout.decode().splitlines() == run_history(FIRST_SEED).trace
 
 
 def test_a_history_leaves_no_memory_behind() -> None:
     """An installation has no reference cycle that the garbage collector cannot free."""
-    run = run_history(FIRST)
+    run = run_history(FIRST_SEED)
     gc.collect()
     assert run.loop() is None
 
@@ -45,5 +47,5 @@ def test_a_history_leaves_no_memory_behind() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("_number", range(choose_repetitions(10, 1_000)))
 def test_invariants_hold_in_new_random_histories(_number: int) -> None:
-    with fresh_seed() as seed:
+    with use_random_seed() as seed:
         check_invariants(run_history(seed).history).require(*CHECKED_INVARIANTS)

@@ -15,9 +15,9 @@ from keystead.errors import KeysteadError
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
 
-HISTORIES = 6
+HISTORY_COUNT = 6
 COORDINATORS = ("one", "other")
-TROUBLED_SECONDS = 8.0
+FAULT_PERIOD_SECONDS = 8.0
 
 
 class InvariantWatcher:
@@ -66,14 +66,14 @@ async def inject_fault(world: CoordinationWorld, dice: random.Random, coordinato
 
 async def request_change(world: CoordinationWorld, dice: random.Random) -> None:
     """Ask a coordinator to install the next version, sometimes twice, and do not wait for long."""
-    request = world.request()
+    request = world.make_install_request()
     for name in dice.sample(COORDINATORS, dice.randint(1, 2)):
         with suppress(KeysteadError, TimeoutError):
             async with asyncio.timeout(dice.uniform(0.01, 1)):
                 await world.install(request, name)
 
 
-@pytest.mark.parametrize("seed", range(HISTORIES))
+@pytest.mark.parametrize("seed", range(HISTORY_COUNT))
 def test_random_faults_neither_fork_the_domain_nor_lose_an_accepted_token(seed: int) -> None:
     """With three modules and two coordinators."""
 
@@ -83,18 +83,18 @@ def test_random_faults_neither_fork_the_domain_nor_lose_an_accepted_token(seed: 
         watcher = InvariantWatcher(world)
         watching = asyncio.ensure_future(watcher.run())
         world.network.cut_chance = 0.02
-        while world.loop.time() < TROUBLED_SECONDS:
+        while world.loop.time() < FAULT_PERIOD_SECONDS:
             await asyncio.gather(inject_fault(world, dice, coordinators), request_change(world, dice))
         world.network.cut_chance = 0.0
         accepted = await world.tokens.list_accepted_domain_tokens()
-        await world.until(lambda: world.versions == [len(accepted)] * len(world.hosts))
-        await world.until(lambda: len(world.published) == len(accepted))
+        await world.wait_until(lambda: world.versions == [len(accepted)] * len(world.hosts))
+        await world.wait_until(lambda: len(world.published_tokens) == len(accepted))
         watching.cancel()
         with suppress(asyncio.CancelledError):
             await watching
         kept = await world.tokens.list_accepted_domain_tokens()
         assert [one.stage for one in kept] == [TokenInstallationStage.INSTALLED] * len(accepted)
-        assert [world.published[version + 1] for version in range(len(kept))] == [one.token for one in kept]
+        assert [world.published_tokens[version + 1] for version in range(len(kept))] == [one.token for one in kept]
         assert watcher.tokens.keys() == set(range(len(accepted) + 1))
 
     run_coordination_scenario(scenario, seed, modules=3)

@@ -15,9 +15,9 @@ from tests.simulators.modules import ACCOUNT
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
 SECRET = b64encode(b"attack at dawn").decode()
-DAY = 86_400_000
-ALL = (NEAR, FAR, THIRD)
-PAIRS = {
+DAY_MS = 86_400_000
+ALL_REGIONS = (NEAR, FAR, THIRD)
+SIGNING_ALGORITHM_BY_KEY_SPEC = {
     "RSA_2048": "RSASSA_PSS_SHA_256",
     "ECC_NIST_P256": "ECDSA_SHA_256",
     "ECC_SECG_P256K1": "ECDSA_SHA_256",
@@ -26,26 +26,28 @@ PAIRS = {
 }
 
 
-def encrypted(regions: Regions, region: Region, key: str) -> str:
+def encrypt_in_region(regions: Regions, region: Region, key: str) -> str:
     """Return a ciphertext by a region's key."""
-    return str(regions.done(region, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"])
+    return str(regions.call_successfully(region, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"])
 
 
-def decrypts(regions: Regions, region: Region, blob: str) -> bool:
+def can_decrypt(regions: Regions, region: Region, blob: str) -> bool:
     """Whether a region's key decrypts it."""
     return regions.call(region, "Decrypt", CiphertextBlob=blob).content.get("Plaintext") == SECRET
 
 
-def configuration(regions: Regions, region: Region, key: str) -> tuple[str, str, list[str]]:
+def read_multi_region_configuration(regions: Regions, region: Region, key: str) -> tuple[str, str, list[str]]:
     """Return type, primary region and replica regions, as a region's key reports them."""
-    response = regions.metadata(region, key)["MultiRegionConfiguration"]
+    response = regions.describe_key(region, key)["MultiRegionConfiguration"]
     replicas = [one["Region"] for one in response["ReplicaKeys"]]
     return response["MultiRegionKeyType"], response["PrimaryKey"]["Region"], replicas
 
 
-def materials(regions: Regions, region: Region, key: str) -> list[str]:
+def list_material_ids(regions: Regions, region: Region, key: str) -> list[str]:
     """Return the material id of every version."""
-    listed = regions.done(region, "ListKeyRotations", KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
+    listed = regions.call_successfully(region, "ListKeyRotations", KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")[
+        "Rotations"
+    ]
     return [one["KeyMaterialId"] for one in listed]
 
 
@@ -60,10 +62,10 @@ def materials(regions: Regions, region: Region, key: str) -> list[str]:
         ("kms:BypassPolicyLockoutSafetyCheck", "false", "true"),
     ],
 )
-def test_a_replica_is_judged_like_any_new_key(condition: str, value: str, other: str) -> None:
+def test_a_replica_is_authorized_like_any_new_key(condition: str, value: str, other: str) -> None:
     """By the conditions on CreateKey in its region, of which the request itself states only some."""
     regions = Regions()
-    key = regions.replicated(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
+    key = regions.create_replicated_key(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
     request = {"KeyId": key, "ReplicaRegion": FAR, "Tags": [{"TagKey": "where", "TagValue": "far"}]}
     denial: dict[str, Any] = {"Effect": "Deny", "Action": "kms:CreateKey", "Resource": "*"}
     statements = [{"Effect": "Allow", "Action": "*", "Resource": "*"}, denial]
@@ -77,11 +79,11 @@ def test_a_replica_is_judged_like_any_new_key(condition: str, value: str, other:
 def test_a_replica_is_the_same_key_in_another_region() -> None:
     """Id, material and shared metadata are equal; policy, tags, description and date belong to the replica."""
     regions = Regions()
-    key = regions.replicated(Description="near", Tags=[{"TagKey": "where", "TagValue": "near"}])
-    blob = encrypted(regions, NEAR, key)
-    regions.wait(DAY)
-    policy = json.loads(regions.done(NEAR, "GetKeyPolicy", KeyId=key)["Policy"]) | {"Id": "far"}
-    answer = regions.done(
+    key = regions.create_replicated_key(Description="near", Tags=[{"TagKey": "where", "TagValue": "near"}])
+    blob = encrypt_in_region(regions, NEAR, key)
+    regions.wait(DAY_MS)
+    policy = json.loads(regions.call_successfully(NEAR, "GetKeyPolicy", KeyId=key)["Policy"]) | {"Id": "far"}
+    answer = regions.call_successfully(
         NEAR,
         "ReplicateKey",
         KeyId=key,
@@ -98,182 +100,195 @@ def test_a_replica_is_the_same_key_in_another_region() -> None:
     assert (json.loads(answer["ReplicaPolicy"]), answer["ReplicaTags"][0]["TagValue"]) == (policy, "far")
     assert regions.call(FAR, "Encrypt", KeyId=key, Plaintext=SECRET).content["message"] == f"{made['Arn']} is creating."
     assert regions.settle()
-    near, far = regions.metadata(NEAR, key), regions.metadata(FAR, key)
+    near, far = regions.describe_key(NEAR, key), regions.describe_key(FAR, key)
     own = {name for name in near if near[name] != far[name]}
     assert own == {"Arn", "CreationDate", "Description", "MultiRegionConfiguration"}
-    assert far["CreationDate"] - near["CreationDate"] == DAY / 1000
-    assert configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [FAR])
-    assert configuration(regions, FAR, key) == ("REPLICA", NEAR, [FAR])
-    assert json.loads(regions.done(FAR, "GetKeyPolicy", KeyId=key)["Policy"])["Id"] == "far"
-    assert decrypts(regions, FAR, blob)
-    assert decrypts(regions, NEAR, encrypted(regions, FAR, key))
+    assert far["CreationDate"] - near["CreationDate"] == DAY_MS / 1000
+    assert read_multi_region_configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [FAR])
+    assert read_multi_region_configuration(regions, FAR, key) == ("REPLICA", NEAR, [FAR])
+    assert json.loads(regions.call_successfully(FAR, "GetKeyPolicy", KeyId=key)["Policy"])["Id"] == "far"
+    assert can_decrypt(regions, FAR, blob)
+    assert can_decrypt(regions, NEAR, encrypt_in_region(regions, FAR, key))
 
 
-@pytest.mark.parametrize("spec", PAIRS)
+@pytest.mark.parametrize("spec", SIGNING_ALGORITHM_BY_KEY_SPEC)
 def test_a_signature_verifies_in_another_region(spec: str) -> None:
     regions = Regions()
-    key = regions.replicated(FAR, KeySpec=spec, KeyUsage="SIGN_VERIFY")
-    message = {"KeyId": key, "Message": SECRET, "SigningAlgorithm": PAIRS[spec]}
-    signature = regions.done(FAR, "Sign", **message)["Signature"]
-    assert regions.done(NEAR, "Verify", **message, Signature=signature)["SignatureValid"]
-    assert len({regions.done(region, "GetPublicKey", KeyId=key)["PublicKey"] for region in (NEAR, FAR)}) == 1
+    key = regions.create_replicated_key(FAR, KeySpec=spec, KeyUsage="SIGN_VERIFY")
+    message = {"KeyId": key, "Message": SECRET, "SigningAlgorithm": SIGNING_ALGORITHM_BY_KEY_SPEC[spec]}
+    signature = regions.call_successfully(FAR, "Sign", **message)["Signature"]
+    assert regions.call_successfully(NEAR, "Verify", **message, Signature=signature)["SignatureValid"]
+    assert (
+        len({regions.call_successfully(region, "GetPublicKey", KeyId=key)["PublicKey"] for region in (NEAR, FAR)}) == 1
+    )
 
 
 def test_macs_and_encapsulated_secrets_are_equal_in_all_regions() -> None:
     regions = Regions()
-    mac = {"KeyId": regions.replicated(FAR, KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC"), "Message": SECRET}
-    made = [regions.done(one, "GenerateMac", **mac, MacAlgorithm="HMAC_SHA_256")["Mac"] for one in (NEAR, FAR)]
+    mac = {
+        "KeyId": regions.create_replicated_key(FAR, KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC"),
+        "Message": SECRET,
+    }
+    made = [
+        regions.call_successfully(one, "GenerateMac", **mac, MacAlgorithm="HMAC_SHA_256")["Mac"] for one in (NEAR, FAR)
+    ]
     assert made[0] == made[1]
-    key = regions.replicated(FAR, KeySpec="ML_KEM_768", KeyUsage="ENCAPSULATE_DECAPSULATE")
+    key = regions.create_replicated_key(FAR, KeySpec="ML_KEM_768", KeyUsage="ENCAPSULATE_DECAPSULATE")
     how = {"KeyId": key, "EncapsulationAlgorithm": "ML_KEM"}
-    secret = regions.done(NEAR, "Encapsulate", **how)
-    opened = regions.done(FAR, "Decapsulate", **how, SharedSecretCiphertextBlob=secret["SharedSecretCiphertextBlob"])
+    secret = regions.call_successfully(NEAR, "Encapsulate", **how)
+    opened = regions.call_successfully(
+        FAR, "Decapsulate", **how, SharedSecretCiphertextBlob=secret["SharedSecretCiphertextBlob"]
+    )
     assert opened["SharedSecret"] == secret["SharedSecret"]
 
 
 def test_a_new_version_is_used_once_every_region_has_it() -> None:
     """While a region is disconnected, all regions continue with the previous version."""
-    regions = Regions(ALL)
-    key = regions.replicated(FAR, THIRD)
-    (first,) = materials(regions, NEAR, key)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR, THIRD)
+    (first,) = list_material_ids(regions, NEAR, key)
     regions.of[THIRD].down = True
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     assert not regions.settle()
-    assert [materials(regions, one, key) for one in (NEAR, FAR)] == [[first]] * 2
+    assert [list_material_ids(regions, one, key) for one in (NEAR, FAR)] == [[first]] * 2
     assert regions.call(NEAR, "RotateKeyOnDemand", KeyId=key).error == "ConflictException"
     regions.of[THIRD].down = False
     assert regions.settle()
     assert regions.settle()
-    assert len({tuple(materials(regions, one, key)) for one in ALL}) == 1
-    assert len(materials(regions, NEAR, key)) == 2
-    for one in ALL:
-        assert regions.done(one, "Encrypt", KeyId=key, Plaintext=SECRET)
-        assert all(decrypts(regions, other, encrypted(regions, one, key)) for other in ALL)
+    assert len({tuple(list_material_ids(regions, one, key)) for one in ALL_REGIONS}) == 1
+    assert len(list_material_ids(regions, NEAR, key)) == 2
+    for one in ALL_REGIONS:
+        assert regions.call_successfully(one, "Encrypt", KeyId=key, Plaintext=SECRET)
+        assert all(can_decrypt(regions, other, encrypt_in_region(regions, one, key)) for other in ALL_REGIONS)
 
 
 @pytest.mark.parametrize("operation", ["EnableKeyRotation", "DisableKeyRotation"])
 def test_a_rotation_on_demand_is_reported_while_it_waits_for_a_region(operation: str) -> None:
     """With its start time, whether automatic rotation is enabled or not, until it is complete."""
     regions = Regions()
-    key = regions.replicated(FAR)
-    regions.done(NEAR, operation, KeyId=key)
+    key = regions.create_replicated_key(FAR)
+    regions.call_successfully(NEAR, operation, KeyId=key)
     assert regions.settle()
-    before = regions.done(NEAR, "GetKeyRotationStatus", KeyId=key)
+    before = regions.call_successfully(NEAR, "GetKeyRotationStatus", KeyId=key)
     assert "OnDemandRotationStartDate" not in before
     regions.of[FAR].down = True
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     began = regions.clock.now() / 1000
-    regions.wait(DAY)
-    assert regions.done(NEAR, "GetKeyRotationStatus", KeyId=key) == before | {"OnDemandRotationStartDate": began}
+    regions.wait(DAY_MS)
+    assert regions.call_successfully(NEAR, "GetKeyRotationStatus", KeyId=key) == before | {
+        "OnDemandRotationStartDate": began
+    }
     regions.of[FAR].down = False
     assert regions.settle()
     assert regions.settle()
-    assert regions.done(NEAR, "GetKeyRotationStatus", KeyId=key) == before
+    assert regions.call_successfully(NEAR, "GetKeyRotationStatus", KeyId=key) == before
 
 
 def test_rotation_is_configured_on_the_primary_and_reported_by_all() -> None:
     """A replica refuses it, and rotates on its primary's date."""
     regions = Regions()
-    key = regions.replicated(FAR)
+    key = regions.create_replicated_key(FAR)
     for operation in ("EnableKeyRotation", "DisableKeyRotation", "RotateKeyOnDemand"):
         answer = regions.call(FAR, operation, KeyId=key)
-        arn = regions.metadata(FAR, key)["Arn"]
+        arn = regions.describe_key(FAR, key)["Arn"]
         assert (answer.error, answer.content["message"]) == (
             "UnsupportedOperationException",
             f"{arn} is not a multi-region primary key.",
         )
-    regions.done(NEAR, "EnableKeyRotation", KeyId=key, RotationPeriodInDays=90)
+    regions.call_successfully(NEAR, "EnableKeyRotation", KeyId=key, RotationPeriodInDays=90)
     assert regions.settle()
-    response = [regions.done(one, "GetKeyRotationStatus", KeyId=key) for one in (NEAR, FAR)]
-    assert [status.pop("KeyId") for status in response] == [regions.metadata(one, key)["Arn"] for one in (NEAR, FAR)]
+    response = [regions.call_successfully(one, "GetKeyRotationStatus", KeyId=key) for one in (NEAR, FAR)]
+    assert [status.pop("KeyId") for status in response] == [
+        regions.describe_key(one, key)["Arn"] for one in (NEAR, FAR)
+    ]
     assert response[0] == response[1]
     assert response[1]["RotationPeriodInDays"] == 90
 
 
 def test_another_region_becomes_primary() -> None:
     """The former primary becomes a replica. The key is updating until the new primary confirms its role."""
-    regions = Regions(ALL)
-    key = regions.replicated(FAR)
-    assert regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR) == {}
-    assert regions.metadata(NEAR, key)["KeyState"] == "Updating"
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR)
+    assert regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR) == {}
+    assert regions.describe_key(NEAR, key)["KeyState"] == "Updating"
     assert regions.call(NEAR, "DisableKey", KeyId=key).error == "KMSInvalidStateException"
-    assert decrypts(regions, NEAR, encrypted(regions, NEAR, key))
+    assert can_decrypt(regions, NEAR, encrypt_in_region(regions, NEAR, key))
     assert regions.settle()
-    assert [configuration(regions, one, key) for one in (NEAR, FAR)] == [
+    assert [read_multi_region_configuration(regions, one, key) for one in (NEAR, FAR)] == [
         ("REPLICA", FAR, [NEAR]),
         ("PRIMARY", FAR, [NEAR]),
     ]
-    assert {regions.metadata(one, key)["KeyState"] for one in (NEAR, FAR)} == {"Enabled"}
+    assert {regions.describe_key(one, key)["KeyState"] for one in (NEAR, FAR)} == {"Enabled"}
     assert regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD).error == "UnsupportedOperationException"
-    regions.done(FAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
-    regions.done(FAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(FAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
+    regions.call_successfully(FAR, "RotateKeyOnDemand", KeyId=key)
     assert regions.settle()
-    assert [configuration(regions, one, key)[2] for one in ALL] == [[THIRD, NEAR]] * 3
-    assert len({tuple(materials(regions, one, key)) for one in ALL}) == 1
+    assert [read_multi_region_configuration(regions, one, key)[2] for one in ALL_REGIONS] == [[THIRD, NEAR]] * 3
+    assert len({tuple(list_material_ids(regions, one, key)) for one in ALL_REGIONS}) == 1
 
 
 @pytest.mark.parametrize("end", ["is down", "is not served any more"])
 def test_a_disconnected_region_does_not_delay_a_new_primary(end: str) -> None:
-    regions = Regions(ALL)
-    key = regions.replicated(FAR, THIRD)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR, THIRD)
     regions.of[THIRD].down = True
     if end == "is not served any more":
         for one in (NEAR, FAR):
             del regions.of[one].domain.others[THIRD]
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     assert not regions.settle()
-    assert configuration(regions, FAR, key) == ("PRIMARY", FAR, [THIRD, NEAR])
-    assert regions.metadata(NEAR, key)["KeyState"] == "Enabled"
+    assert read_multi_region_configuration(regions, FAR, key) == ("PRIMARY", FAR, [THIRD, NEAR])
+    assert regions.describe_key(NEAR, key)["KeyState"] == "Enabled"
 
 
 def test_a_restarted_replicator_resumes_while_a_region_is_disconnected() -> None:
     """Whichever region it tries first."""
-    regions = Regions(ALL)
-    key = regions.replicated(FAR, THIRD)
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions = Regions(ALL_REGIONS)
+    key = regions.create_replicated_key(FAR, THIRD)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     assert regions.settle()
     regions.of[NEAR].down = True
-    regions.done(FAR, "EnableKeyRotation", KeyId=key)
+    regions.call_successfully(FAR, "EnableKeyRotation", KeyId=key)
     regions.restart_replication()
     assert not regions.settle()
-    assert regions.of[THIRD].key_metadata(key).rotation_period == 365
+    assert regions.of[THIRD].read_key_metadata(key).rotation_period == 365
 
 
 def test_a_primary_key_is_deleted_after_its_replicas() -> None:
     """Its waiting period starts when the last replica is deleted."""
     regions = Regions()
-    key = regions.replicated(FAR)
-    scheduled = regions.done(NEAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
+    key = regions.create_replicated_key(FAR)
+    scheduled = regions.call_successfully(NEAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
     assert scheduled == {
-        "KeyId": regions.metadata(NEAR, key)["Arn"],
+        "KeyId": regions.describe_key(NEAR, key)["Arn"],
         "KeyState": "PendingReplicaDeletion",
         "PendingWindowInDays": 7,
     }
-    response = regions.metadata(NEAR, key)
+    response = regions.describe_key(NEAR, key)
     assert (response["PendingDeletionWindowInDays"], "DeletionDate" in response) == (7, False)
     assert regions.call(NEAR, "Encrypt", KeyId=key, Plaintext=SECRET).error == "KMSInvalidStateException"
-    regions.wait(30 * DAY)
-    assert regions.metadata(NEAR, key)["KeyState"] == "PendingReplicaDeletion"
-    regions.end(FAR, key)
+    regions.wait(30 * DAY_MS)
+    assert regions.describe_key(NEAR, key)["KeyState"] == "PendingReplicaDeletion"
+    regions.delete_key(FAR, key)
     assert regions.settle()
-    response = regions.metadata(NEAR, key)
+    response = regions.describe_key(NEAR, key)
     assert response["KeyState"] == "PendingDeletion"
-    assert response["DeletionDate"] == (regions.clock.time + 7 * DAY) / 1000
-    regions.done(NEAR, "CancelKeyDeletion", KeyId=key)
-    regions.done(NEAR, "EnableKey", KeyId=key)
-    assert configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [])
-    assert not has_pending_replication(regions.of[FAR].key_metadata(key))
+    assert response["DeletionDate"] == (regions.clock.time + 7 * DAY_MS) / 1000
+    regions.call_successfully(NEAR, "CancelKeyDeletion", KeyId=key)
+    regions.call_successfully(NEAR, "EnableKey", KeyId=key)
+    assert read_multi_region_configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [])
+    assert not has_pending_replication(regions.of[FAR].read_key_metadata(key))
 
 
 def test_recorded_messages_are_useless_once_their_region_drops_its_domain_key() -> None:
     """So shredding in one region holds even if all messages were recorded. Until then the members' disks open them."""
     regions = Regions()
-    key, far = regions.replicated(FAR), regions.of[FAR].domain
+    key, far = regions.create_replicated_key(FAR), regions.of[FAR].domain
     attacker = Attacker()
     attacker.take_replication_messages(regions.of[NEAR].written)
     before = [host.disk.snapshot() for host in far.hosts]
-    old = far.with_retired_key()
-    far.change(DropDomainKey(old, far.offers(old), ()))
+    old = far.replace_and_retire_domain_key()
+    far.change(DropDomainKey(old, far.collect_proposed_sealing_keys(old), ()))
     for host, image in zip(far.hosts, before, strict=True):
         attacker.take_disk(image, with_root_slots=False)
         attacker.take_disk(host.disk.snapshot(), with_root_slots=True)
@@ -285,11 +300,11 @@ def test_recorded_messages_are_useless_once_their_region_drops_its_domain_key() 
     assert key in attacker.materials
 
 
-def _imported(regions: Regions, material: bytes) -> str:
+def _create_key_with_imported_material(regions: Regions, material: bytes) -> str:
     """Return a key whose primary has this material, and whose replica awaits its import."""
-    key: str = regions.done(NEAR, "CreateKey", MultiRegion=True, Origin="EXTERNAL")["KeyMetadata"]["KeyId"]
+    key: str = regions.call_successfully(NEAR, "CreateKey", MultiRegion=True, Origin="EXTERNAL")["KeyMetadata"]["KeyId"]
     import_into(regions, NEAR, key, material)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert regions.settle()
     return key
 
@@ -298,94 +313,94 @@ def test_each_region_imports_the_same_material_separately() -> None:
     """A replica accepts no other material, and the key rotates once all regions have the next."""
     regions = Regions()
     first, second = b"1" * 32, b"2" * 32
-    key = _imported(regions, first)
-    assert regions.metadata(FAR, key)["KeyState"] == "PendingImport"
+    key = _create_key_with_imported_material(regions, first)
+    assert regions.describe_key(FAR, key)["KeyState"] == "PendingImport"
     assert import_into(regions, FAR, key, second).error == "IncorrectKeyMaterialException"
     import_into(regions, FAR, key, first)
-    assert decrypts(regions, FAR, encrypted(regions, NEAR, key))
+    assert can_decrypt(regions, FAR, encrypt_in_region(regions, NEAR, key))
     assert (
         import_into(regions, FAR, key, second, ImportType="NEW_KEY_MATERIAL").error == "IncorrectKeyMaterialException"
     )
     import_into(regions, NEAR, key, second, ImportType="NEW_KEY_MATERIAL")
     assert regions.settle()
     for region in (NEAR, FAR):
-        assert _waiting(regions, region, key) == "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"
+        assert _read_newest_material_state(regions, region, key) == "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"
     assert regions.call(NEAR, "RotateKeyOnDemand", KeyId=key).error == "KMSInvalidStateException"
     assert import_into(regions, FAR, key, b"3" * 32).error == "IncorrectKeyMaterialException"
     assert import_into(regions, FAR, key, second, ImportType="EXISTING_KEY_MATERIAL").error == ""
     assert regions.settle()
-    assert _waiting(regions, NEAR, key) == "PENDING_ROTATION"
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
-    blob = encrypted(regions, NEAR, key)
-    assert decrypts(regions, FAR, blob)
+    assert _read_newest_material_state(regions, NEAR, key) == "PENDING_ROTATION"
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
+    blob = encrypt_in_region(regions, NEAR, key)
+    assert can_decrypt(regions, FAR, blob)
     assert regions.settle()
-    assert decrypts(regions, NEAR, encrypted(regions, FAR, key))
-    assert materials(regions, NEAR, key) == materials(regions, FAR, key)
-    assert len(materials(regions, FAR, key)) == 2
+    assert can_decrypt(regions, NEAR, encrypt_in_region(regions, FAR, key))
+    assert list_material_ids(regions, NEAR, key) == list_material_ids(regions, FAR, key)
+    assert len(list_material_ids(regions, FAR, key)) == 2
     import_into(regions, NEAR, key, b"3" * 32, ImportType="NEW_KEY_MATERIAL")
     assert regions.settle()
-    waiting = materials(regions, FAR, key)[-1]
-    regions.done(NEAR, "DeleteImportedKeyMaterial", KeyId=key, KeyMaterialId=waiting)
+    waiting = list_material_ids(regions, FAR, key)[-1]
+    regions.call_successfully(NEAR, "DeleteImportedKeyMaterial", KeyId=key, KeyMaterialId=waiting)
     assert regions.settle()
-    assert waiting not in materials(regions, FAR, key)
+    assert waiting not in list_material_ids(regions, FAR, key)
 
 
 def test_a_key_does_not_rotate_to_material_that_a_region_lost() -> None:
     """The material was deleted or has expired there; after another import the key rotates."""
     regions = Regions()
     first, second = b"1" * 32, b"2" * 32
-    key = _imported(regions, first)
+    key = _create_key_with_imported_material(regions, first)
     import_into(regions, FAR, key, first)
     import_into(regions, NEAR, key, second, ImportType="NEW_KEY_MATERIAL")
     assert regions.settle()
     import_into(regions, FAR, key, second)
     assert regions.settle()
-    assert _waiting(regions, NEAR, key) == "PENDING_ROTATION"
-    waiting = materials(regions, FAR, key)[-1]
-    regions.done(FAR, "DeleteImportedKeyMaterial", KeyId=key, KeyMaterialId=waiting)
-    assert regions.metadata(FAR, key)["KeyState"] == "Enabled"
+    assert _read_newest_material_state(regions, NEAR, key) == "PENDING_ROTATION"
+    waiting = list_material_ids(regions, FAR, key)[-1]
+    regions.call_successfully(FAR, "DeleteImportedKeyMaterial", KeyId=key, KeyMaterialId=waiting)
+    assert regions.describe_key(FAR, key)["KeyState"] == "Enabled"
     assert regions.settle()
-    assert _waiting(regions, NEAR, key) == "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"
+    assert _read_newest_material_state(regions, NEAR, key) == "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"
     assert regions.call(NEAR, "RotateKeyOnDemand", KeyId=key).error == "KMSInvalidStateException"
     soon = regions.clock.now() // 1000 + 60
     import_into(regions, FAR, key, second, ExpirationModel="KEY_MATERIAL_EXPIRES", ValidTo=soon)
     regions.wait(60_000)
     assert import_into(regions, FAR, key, second).error == ""
     assert regions.settle()
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     assert regions.settle()
-    assert decrypts(regions, FAR, encrypted(regions, NEAR, key))
+    assert can_decrypt(regions, FAR, encrypt_in_region(regions, NEAR, key))
 
 
 def test_a_deleted_replica_does_not_block_a_rotation() -> None:
     """While the replica exists, material that it never imported does."""
     regions = Regions()
-    key = _imported(regions, b"1" * 32)
+    key = _create_key_with_imported_material(regions, b"1" * 32)
     import_into(regions, NEAR, key, b"2" * 32, ImportType="NEW_KEY_MATERIAL")
     assert regions.settle()
     assert regions.call(NEAR, "RotateKeyOnDemand", KeyId=key).error == "KMSInvalidStateException"
-    regions.end(FAR, key)
+    regions.delete_key(FAR, key)
     assert regions.settle()
-    assert _waiting(regions, NEAR, key) == "PENDING_ROTATION"
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    assert _read_newest_material_state(regions, NEAR, key) == "PENDING_ROTATION"
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
 
 
 def test_a_region_becomes_primary_only_with_all_shared_metadata() -> None:
     """Until then the primary key is reported as updating."""
     regions = Regions()
-    key = regions.replicated()
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+    key = regions.create_replicated_key()
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert regions.call(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR).error == "NotFoundException"
     assert regions.settle()
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     answer = regions.call(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
-    arn = regions.metadata(NEAR, key)["Arn"]
+    arn = regions.describe_key(NEAR, key)["Arn"]
     assert (answer.error, answer.content["message"]) == ("KMSInvalidStateException", f"{arn} is updating.")
     assert regions.settle()
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
 
 
-REFUSED = {
+DENIAL_CASES = {
     "a replica in that region": (NEAR, "ReplicateKey", "StringEquals", "kms:ReplicaRegion", FAR),
     "a replica of a primary key": (NEAR, "ReplicateKey", "StringEquals", "kms:MultiRegionKeyType", "PRIMARY"),
     "that primary region": (NEAR, "UpdatePrimaryRegion", "StringEquals", "kms:PrimaryRegion", FAR),
@@ -393,29 +408,29 @@ REFUSED = {
 }
 
 
-@pytest.mark.parametrize("rule", REFUSED)
+@pytest.mark.parametrize("rule", DENIAL_CASES)
 def test_the_key_policies_of_both_regions_apply(rule: str) -> None:
     """Each module evaluates its own key's policy with the other region's conditions."""
-    region, operation, operator, condition, value = REFUSED[rule]
+    region, operation, operator, condition, value = DENIAL_CASES[rule]
     regions = Regions()
-    key = regions.replicated(*([] if operation == "ReplicateKey" else [FAR]))
-    policy = json.loads(regions.done(region, "GetKeyPolicy", KeyId=key)["Policy"])
+    key = regions.create_replicated_key(*([] if operation == "ReplicateKey" else [FAR]))
+    policy = json.loads(regions.call_successfully(region, "GetKeyPolicy", KeyId=key)["Policy"])
     denied = {"Effect": "Deny", "Action": f"kms:{operation}", "Condition": {operator: {condition: value}}}
     policy["Statement"].append(policy["Statement"][0] | denied)
-    regions.done(region, "PutKeyPolicy", KeyId=key, Policy=json.dumps(policy))
+    regions.call_successfully(region, "PutKeyPolicy", KeyId=key, Policy=json.dumps(policy))
     member = "ReplicaRegion" if operation == "ReplicateKey" else "PrimaryRegion"
     assert regions.call(NEAR, operation, KeyId=key, **{member: FAR}).error == "AccessDeniedException"
-    assert configuration(regions, NEAR, key)[:2] == ("PRIMARY", NEAR)
+    assert read_multi_region_configuration(regions, NEAR, key)[:2] == ("PRIMARY", NEAR)
 
 
 def test_a_replica_needs_permission_to_create_keys_in_its_region() -> None:
     """Permission by the primary key's policy is not enough."""
     regions = Regions()
-    key = regions.replicated()
-    policy = json.loads(regions.done(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
+    key = regions.create_replicated_key()
+    policy = json.loads(regions.call_successfully(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
     regions.principal = f"arn:aws:iam::{ACCOUNT}:user/replicator"
     policy["Statement"].append(policy["Statement"][0] | {"Principal": {"AWS": regions.principal}})
-    regions.done_as(root_arn(ACCOUNT), NEAR, "PutKeyPolicy", KeyId=key, Policy=json.dumps(policy))
+    regions.call_successfully_as(root_arn(ACCOUNT), NEAR, "PutKeyPolicy", KeyId=key, Policy=json.dumps(policy))
     answer = regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert answer.error == "AccessDeniedException"
     assert "kms:CreateKey" in answer.content["Message"]
@@ -425,26 +440,26 @@ def test_a_replica_needs_permission_to_create_keys_in_its_region() -> None:
 def test_a_replica_gets_policy_and_tags_of_the_request() -> None:
     """The new policy is checked against lockout, as for any new key."""
     regions = Regions()
-    key = regions.replicated()
-    allowed = json.loads(regions.done(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
+    key = regions.create_replicated_key()
+    allowed = json.loads(regions.call_successfully(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
     is_such = {"kms:KeySpec": "SYMMETRIC_DEFAULT", "kms:KeyOrigin": "AWS_KMS", "kms:MultiRegionKeyType": "REPLICA"}
     allowed["Statement"][0]["Condition"] = {"StringEquals": {**is_such, "aws:ResourceTag/team": "red"}}
     policy, tags = json.dumps(allowed), [{"TagKey": "team", "TagValue": "red"}]
     asked = {"KeyId": key, "ReplicaRegion": FAR, "Policy": policy, "Description": "a replica"}
     assert regions.call(NEAR, "ReplicateKey", **asked).error == "MalformedPolicyDocumentException"
-    answer = regions.done(NEAR, "ReplicateKey", **asked, Tags=tags)
+    answer = regions.call_successfully(NEAR, "ReplicateKey", **asked, Tags=tags)
     assert (answer["ReplicaPolicy"], answer["ReplicaTags"]) == (policy, tags)
     assert answer["ReplicaKeyMetadata"]["Description"] == "a replica"
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=policy)
-    bare = regions.done(NEAR, "ReplicateKey", KeyId=regions.replicated(), ReplicaRegion=FAR)
+    regions.call_successfully(FAR, "PutKeyPolicy", KeyId=key, Policy=policy)
+    bare = regions.call_successfully(NEAR, "ReplicateKey", KeyId=regions.create_replicated_key(), ReplicaRegion=FAR)
     assert "ReplicaTags" not in bare
     assert json.loads(bare["ReplicaPolicy"])["Statement"][0]["Principal"] == allowed["Statement"][0]["Principal"]
 
 
 def test_a_replica_policy_cannot_name_an_unknown_principal() -> None:
     regions = Regions()
-    key = regions.replicated()
-    policy = json.loads(regions.done(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
+    key = regions.create_replicated_key()
+    policy = json.loads(regions.call_successfully(NEAR, "GetKeyPolicy", KeyId=key)["Policy"])
     alice = f"arn:aws:iam::{ACCOUNT}:user/alice"
     policy["Statement"].append(policy["Statement"][0] | {"Principal": {"AWS": alice}})
     asked = {"KeyId": key, "ReplicaRegion": FAR, "Policy": json.dumps(policy)}
@@ -452,19 +467,19 @@ def test_a_replica_policy_cannot_name_an_unknown_principal() -> None:
     assert regions.call(NEAR, "ReplicateKey", **asked).error == "MalformedPolicyDocumentException"
     assert not regions.of[FAR].has(key)
     regions.missing, regions.unique_ids = (), {alice: "AIDAEXAMPLEEXAMPLE1"}
-    assert regions.done(NEAR, "ReplicateKey", **asked)["ReplicaPolicy"] == asked["Policy"]
-    assert alice.encode() not in regions.of[FAR].opened(key).get_attachment("policy")
+    assert regions.call_successfully(NEAR, "ReplicateKey", **asked)["ReplicaPolicy"] == asked["Policy"]
+    assert alice.encode() not in regions.of[FAR].open_key(key).get_attachment("policy")
 
 
 def test_a_request_to_a_disconnected_region_has_no_effect() -> None:
     """It fails, and succeeds when repeated after the region has returned."""
     regions = Regions()
-    key = regions.replicated()
+    key = regions.create_replicated_key()
     regions.of[FAR].down = True
     assert regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR).error == "DependencyTimeoutException"
-    assert configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [])
+    assert read_multi_region_configuration(regions, NEAR, key) == ("PRIMARY", NEAR, [])
     regions.of[FAR].down = False
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert regions.settle()
     unknown = regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
     assert (unknown.error, unknown.content["message"]) == (
@@ -475,7 +490,7 @@ def test_a_request_to_a_disconnected_region_has_no_effect() -> None:
 
 def import_into(regions: Regions, region: Region, key: str, material: bytes, **members: Any) -> Any:
     """Return the answer to an import of this material into a region's key."""
-    given = regions.done(
+    given = regions.call_successfully(
         region, "GetParametersForImport", KeyId=key, WrappingAlgorithm=OAEP_256, WrappingKeySpec="RSA_2048"
     )
     return regions.call(
@@ -488,33 +503,35 @@ def import_into(regions: Regions, region: Region, key: str, material: bytes, **m
     )
 
 
-def _waiting(regions: Regions, region: Region, key: str) -> str:
-    listed = regions.done(region, "ListKeyRotations", KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
+def _read_newest_material_state(regions: Regions, region: Region, key: str) -> str:
+    listed = regions.call_successfully(region, "ListKeyRotations", KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")[
+        "Rotations"
+    ]
     return str(listed[-1]["KeyMaterialState"])
 
 
 def test_a_primary_is_not_deleted_before_a_replica_that_was_listed_late() -> None:
     """The deletion was requested before the primary knew of the replica."""
     regions = Regions()
-    key = regions.done(NEAR, "CreateKey", MultiRegion=True)["KeyMetadata"]["KeyId"]
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
-    regions.done(NEAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
-    assert regions.metadata(NEAR, key)["KeyState"] == "PendingDeletion"
+    key = regions.call_successfully(NEAR, "CreateKey", MultiRegion=True)["KeyMetadata"]["KeyId"]
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+    regions.call_successfully(NEAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
+    assert regions.describe_key(NEAR, key)["KeyState"] == "PendingDeletion"
     assert regions.settle()
-    response = regions.metadata(NEAR, key)
+    response = regions.describe_key(NEAR, key)
     assert (response["KeyState"], response["PendingDeletionWindowInDays"]) == ("PendingReplicaDeletion", 7)
     assert "DeletionDate" not in response
-    regions.end(FAR, key)
+    regions.delete_key(FAR, key)
     assert regions.settle()
-    assert regions.metadata(NEAR, key)["KeyState"] == "PendingDeletion"
+    assert regions.describe_key(NEAR, key)["KeyState"] == "PendingDeletion"
 
 
 def test_a_new_primary_is_not_deleted_before_replicas_it_did_not_know() -> None:
     """Its deletion was requested before it learned that it is the primary."""
     regions = Regions()
-    key = regions.replicated(FAR)
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
-    regions.done(FAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
+    key = regions.create_replicated_key(FAR)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions.call_successfully(FAR, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
     assert regions.settle()
-    assert configuration(regions, FAR, key) == ("PRIMARY", FAR, [NEAR])
-    assert regions.metadata(FAR, key)["KeyState"] == "PendingReplicaDeletion"
+    assert read_multi_region_configuration(regions, FAR, key) == ("PRIMARY", FAR, [NEAR])
+    assert regions.describe_key(FAR, key)["KeyState"] == "PendingReplicaDeletion"

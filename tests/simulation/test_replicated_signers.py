@@ -14,32 +14,32 @@ from tests.simulators.signers import Signer
 
 SECRET = b64encode(b"attack at dawn").decode()
 OWNER = Signer()
-INTERNAL = "KMSInternalException"
+INTERNAL_ERROR = "KMSInternalException"
 
 
-def policy_of(signer: Signer) -> str:
+def make_signer_policy(signer: Signer) -> str:
     """Return a policy that names the signer, and allows everything without him."""
     allowed = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "kms:*", "Resource": "*"}
     named = allowed | {"Condition": {"StringEquals": {"keystead:SignedWith": signer.digest.hex()}}}
     return json.dumps({"Version": "2012-10-17", "Statement": [allowed, named]})
 
 
-def test_replicas_obey_the_same_signers() -> None:
+def test_replicas_require_the_same_signers() -> None:
     """They are made, changed and made the primary by signed requests, and go on replicating without any."""
     regions = Regions(signer=OWNER)
-    policy = policy_of(OWNER)
-    key = regions.replicated(Policy=policy)
+    policy = make_signer_policy(OWNER)
+    key = regions.create_replicated_key(Policy=policy)
     refused = regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     assert refused.error == "MalformedPolicyDocumentException"  # the default policy names nobody
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=policy)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=policy)
     assert regions.settle()
-    sealed = regions.done(FAR, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    sealed = regions.call_successfully(FAR, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     assert regions.settle()
-    regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
+    regions.call_successfully(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     assert regions.settle()
-    assert regions.metadata(FAR, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY"
-    assert regions.done(NEAR, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == SECRET
+    assert regions.describe_key(FAR, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY"
+    assert regions.call_successfully(NEAR, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == SECRET
     regions.signer = None
     for region in (NEAR, FAR):
         assert regions.call(region, "Decrypt", CiphertextBlob=sealed).error == "AccessDeniedException"
@@ -49,8 +49,8 @@ def test_replicas_obey_the_same_signers() -> None:
 def test_the_region_of_a_replica_demands_the_signature_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """It does not take the word of the primary's region, and remembers the request by what was signed."""
     regions = Regions(signer=OWNER)
-    policy = policy_of(OWNER)
-    key = regions.replicated(Policy=policy)
+    policy = make_signer_policy(OWNER)
+    key = regions.create_replicated_key(Policy=policy)
     prover = regions.of[FAR].front_end.prover
     prove = prover.prove
     monkeypatch.setattr(prover, "prove", lambda claims, _signature: prove(claims))
@@ -59,22 +59,22 @@ def test_the_region_of_a_replica_demands_the_signature_too(monkeypatch: pytest.M
     )
 
 
-def test_a_signature_for_one_region_opens_no_replica_in_another() -> None:
+def test_a_signature_for_one_region_is_not_valid_for_a_replica_in_another() -> None:
     """Whoever has the authentication service there can say what he likes of the region."""
     regions = Regions(signer=OWNER)
-    policy = policy_of(OWNER)
-    key = regions.replicated(Policy=policy)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=policy)
+    policy = make_signer_policy(OWNER)
+    key = regions.create_replicated_key(Policy=policy)
+    regions.call_successfully(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=policy)
     assert regions.settle()
-    sealed = regions.done(NEAR, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
+    sealed = regions.call_successfully(NEAR, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
     there = regions.of[FAR].front_end
     body = json.dumps({"CiphertextBlob": sealed}).encode()
     record = asyncio.run(regions.of[FAR].repository.get_record(KeyId(key)))
     assert record is not None
     codes = []
     for signed, claimed, elsewhere in ((FAR, FAR, ""), (NEAR, FAR, ""), (NEAR, NEAR, ""), (NEAR, NEAR, FAR)):
-        claims = there.claims("Decrypt", body, region=claimed, other_region=elsewhere)
+        claims = there.make_claims("Decrypt", body, region=claimed, other_region=elsewhere)
         signature = OWNER.sign("Decrypt", claims.body, claims.issued, signed)
         (outcome,) = there.submit(WorkItem(there.prover.prove(claims, signature), body, (record,)))
         codes.append(outcome.code)
-    assert codes == ["", INTERNAL, INTERNAL, INTERNAL]
+    assert codes == ["", INTERNAL_ERROR, INTERNAL_ERROR, INTERNAL_ERROR]

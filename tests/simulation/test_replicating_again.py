@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.identifiers import KeyId
-from tests.simulation.test_related_keys import configuration, decrypts, encrypted
+from tests.simulation.test_related_keys import can_decrypt, encrypt_in_region, read_multi_region_configuration
 from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, Regions
 
@@ -21,7 +21,7 @@ def replicate(regions: Regions, key: str, **members: Any) -> str:
 
 def shred(regions: Regions, key: str) -> None:
     """Shred the replica."""
-    regions.done(FAR, "Keystead.ShredKey", KeyId=key)
+    regions.call_successfully(FAR, "Keystead.ShredKey", KeyId=key)
 
 
 @pytest.fixture
@@ -33,32 +33,32 @@ def regions() -> Regions:
 @pytest.fixture
 def key(regions: Regions) -> str:
     """A key with a replica that can be shredded."""
-    key = regions.replicated()
+    key = regions.create_replicated_key()
     assert replicate(regions, key, Tags=[{"TagKey": "life", "TagValue": "first"}]) == ""
     assert regions.settle()
     return key
 
 
 @pytest.mark.parametrize("end", ["shredded", "deleted"])
-def test_a_new_replica_replaces_one_that_has_ended(regions: Regions, key: str, end: str) -> None:
+def test_a_new_replica_replaces_a_deleted_or_shredded_one(regions: Regions, key: str, end: str) -> None:
     """Once the primary knows of the end. It decrypts the old replica's ciphertexts, and shares nothing else with it."""
-    regions.done(FAR, "CreateAlias", AliasName="alias/first", TargetKeyId=key)
-    blob = encrypted(regions, FAR, key)
+    regions.call_successfully(FAR, "CreateAlias", AliasName="alias/first", TargetKeyId=key)
+    blob = encrypt_in_region(regions, FAR, key)
     if end == "shredded":
         shred(regions, key)
         assert replicate(regions, key) == "AlreadyExistsException"
         assert regions.settle()
     else:
-        regions.end(FAR, key)
+        regions.delete_key(FAR, key)
         assert regions.settle()
     assert regions.call(FAR, "Decrypt", CiphertextBlob=blob).error == "AccessDeniedException"
     assert replicate(regions, key) == ""
     assert regions.settle()
-    assert decrypts(regions, FAR, blob)
-    assert decrypts(regions, NEAR, encrypted(regions, FAR, key))
-    assert regions.done(FAR, "ListResourceTags", KeyId=key)["Tags"] == []
-    assert regions.done(FAR, "ListAliases", KeyId=key)["Aliases"] == []
-    assert [configuration(regions, one, key) for one in (NEAR, FAR)] == [
+    assert can_decrypt(regions, FAR, blob)
+    assert can_decrypt(regions, NEAR, encrypt_in_region(regions, FAR, key))
+    assert regions.call_successfully(FAR, "ListResourceTags", KeyId=key)["Tags"] == []
+    assert regions.call_successfully(FAR, "ListAliases", KeyId=key)["Aliases"] == []
+    assert [read_multi_region_configuration(regions, one, key) for one in (NEAR, FAR)] == [
         ("PRIMARY", NEAR, [FAR]),
         ("REPLICA", NEAR, [FAR]),
     ]
@@ -67,16 +67,16 @@ def test_a_new_replica_replaces_one_that_has_ended(regions: Regions, key: str, e
 
 def test_an_existing_replica_is_not_replaced_before_its_primary_lists_it(regions: Regions) -> None:
     """The replica's own region refuses."""
-    key = regions.replicated()
+    key = regions.create_replicated_key()
     assert replicate(regions, key) == ""
-    before = regions.of[FAR].key_metadata(key)
+    before = regions.of[FAR].read_key_metadata(key)
     assert replicate(regions, key) == "AlreadyExistsException"
-    assert regions.of[FAR].key_metadata(key) == before
+    assert regions.of[FAR].read_key_metadata(key) == before
 
 
 def test_replaying_the_first_request_creates_no_replica(regions: Regions) -> None:
     """Recorded messages cannot bring a shredded key back."""
-    key, far, sent = regions.replicated(), regions.of[FAR], list[WorkItem]()
+    key, far, sent = regions.create_replicated_key(), regions.of[FAR], list[WorkItem]()
 
     def keeping(item: WorkItem) -> WorkItem:
         sent.append(item)
@@ -98,12 +98,12 @@ def test_remains_of_the_first_replica_delay_shredding_the_second(regions: Region
     first = far.domain.state.newest_key_id.hex()
     shred(regions, key)
     assert regions.settle()
-    far.domain.with_key()
+    far.domain.install_domain_key()
     asyncio.run(far.repository.allow_writes(far.domain.state.newest_key_id, 2))
     assert replicate(regions, key) == ""
     assert regions.settle()
-    assert regions.done(FAR, "Keystead.DescribeShredding", KeyId=key)["ShreddingStatus"] == "NONE"
+    assert regions.call_successfully(FAR, "Keystead.DescribeShredding", KeyId=key)["ShreddingStatus"] == "NONE"
     shred(regions, key)
-    response = regions.done(FAR, "Keystead.DescribeShredding", KeyId=key)
+    response = regions.call_successfully(FAR, "Keystead.DescribeShredding", KeyId=key)
     assert {one["DomainKeyId"] for one in response["Materials"]} == {far.domain.state.newest_key_id.hex()}
     assert response["AwaitedDomainKeys"] == sorted([first, far.domain.state.newest_key_id.hex()])

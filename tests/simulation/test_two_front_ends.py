@@ -21,15 +21,15 @@ from tests.simulation.installation import ACCOUNT, HOSTS, OTHER_ACCOUNT, Install
 from tests.simulators.loop import simulate
 from tests.simulators.workload import ClientRequest
 
-SECOND = 1.0
-BETWEEN = 0.02
+PROPAGATION_SECONDS = 1.0
+REQUEST_INTERVAL_SECONDS = 0.02
 """Seconds between two requests at the other front end: so close that its cache is never cold."""
-PHASES = 12
+CACHE_PHASE_COUNT = 12
 """Changes, each at another moment in the life of what the other front end keeps."""
-PLAIN = b"pay 100 to Alice"
+PLAINTEXT = b"pay 100 to Alice"
 
 
-def policy_for(*accounts: str) -> str:
+def make_full_access_policy(*accounts: str) -> str:
     """Return a key policy that gives these accounts full access."""
     statement = {"Effect": "Allow", "Principal": {"AWS": accounts}, "Action": "kms:*", "Resource": "*"}
     return json.dumps({"Version": "2012-10-17", "Statement": statement})
@@ -50,12 +50,12 @@ class TwoFrontEnds:
     ) -> dict[str, Any]:
         """Return what an account's root user is answered by a front end."""
         signer = Signer(self._at.credentials[account], "us-east-1")
-        request = signer.signed(ClientRequest(operation, members), self._at.clocks["clients"].now())
+        request = signer.make_signed_request(ClientRequest(operation, members), self._at.clocks["clients"].now())
         return (await door.send(request))[2]
 
     async def prepare(self) -> None:
         """Create the key, an alias and a grant, once the front ends have sessions."""
-        await asyncio.sleep(SECOND)
+        await asyncio.sleep(PROPAGATION_SECONDS)
         made = await self.send(self.first, "CreateKey")
         self.key = made["KeyMetadata"]["Arn"]
         await self.send(self.first, "CreateAlias", AliasName="alias/app", TargetKeyId=self.key)
@@ -64,7 +64,7 @@ class TwoFrontEnds:
 
     async def use(self, door: FrontDoor, account: AccountId = ACCOUNT, name: str = "") -> str:
         """Encrypt, and return the error or the key that was used."""
-        answer = await self.send(door, "Encrypt", account, KeyId=name or self.key, Plaintext=PLAIN)
+        answer = await self.send(door, "Encrypt", account, KeyId=name or self.key, Plaintext=PLAINTEXT)
         return str(answer.get("__type") or answer["KeyId"])
 
 
@@ -80,7 +80,11 @@ CHANGES: dict[str, Change] = {
     ),
     "a policy gives a key to somebody else": (
         "PutKeyPolicy",
-        lambda on: {"KeyId": on.key, "Policy": policy_for(OTHER_ACCOUNT), "BypassPolicyLockoutSafetyCheck": True},
+        lambda on: {
+            "KeyId": on.key,
+            "Policy": make_full_access_policy(OTHER_ACCOUNT),
+            "BypassPolicyLockoutSafetyCheck": True,
+        },
         {},
         "AccessDeniedException",
     ),
@@ -107,31 +111,31 @@ class ContinuousUse:
         self._door = door or on.other
         self._use = use
         self._seen: list[tuple[float, str]] = []
-        self._task = asyncio.create_task(self._ask())
+        self._task = asyncio.create_task(self._send_requests())
 
-    def between(self, start: float, end: float) -> set[str]:
+    def get_outcomes_between(self, start: float, end: float) -> set[str]:
         """Return the outcomes of all requests between two times."""
         return {outcome for asked, outcome in self._seen if start < asked < end}
 
-    def outcomes(self) -> list[str]:
+    def stop_and_list_outcomes(self) -> list[str]:
         """Stop, and return all outcomes in order."""
         self._task.cancel()
         return [outcome for _, outcome in self._seen]
 
-    async def _ask(self) -> None:
+    async def _send_requests(self) -> None:
         while True:
             self._seen.append((asyncio.get_running_loop().time(), await self._on.use(self._door, **self._use)))
-            await asyncio.sleep(BETWEEN)
+            await asyncio.sleep(REQUEST_INTERVAL_SECONDS)
 
 
-def with_two_front_ends(seed: int, scenario: Callable[[Installation, TwoFrontEnds], Awaitable[None]]) -> None:
+def run_with_two_front_ends(seed: int, scenario: Callable[[Installation, TwoFrontEnds], Awaitable[None]]) -> None:
     """Run a scenario with two front ends."""
 
     async def played() -> None:
         at = Installation(seed)
         kept.append(at)
-        await at.found()
-        on = TwoFrontEnds(at, at.front_door, await at.second_front_end())
+        await at.set_up()
+        on = TwoFrontEnds(at, at.front_door, await at.start_second_front_end())
         await on.prepare()
         await scenario(at, on)
         at.end()
@@ -148,19 +152,19 @@ def test_a_change_is_effective_everywhere_within_a_second(
 
     async def scenario(at: Installation, on: TwoFrontEnds) -> None:
         asking = ContinuousUse(on, **use)
-        await asyncio.sleep(SECOND)
+        await asyncio.sleep(PROPAGATION_SECONDS)
         assert await on.use(on.first, **use) == on.key
         response = await on.send(on.first, operation, **members(on))
         assert "__type" not in response, response
         acknowledged = at.loop.time()
         assert await on.use(on.first, **use) == ending
-        await asyncio.sleep(2 * SECOND)
-        assert asking.between(acknowledged + SECOND, inf) == {ending}
-        outcomes = asking.outcomes()
+        await asyncio.sleep(2 * PROPAGATION_SECONDS)
+        assert asking.get_outcomes_between(acknowledged + PROPAGATION_SECONDS, inf) == {ending}
+        outcomes = asking.stop_and_list_outcomes()
         assert outcomes[0] == on.key
         assert outcomes == sorted(outcomes, key=ending.__eq__)
 
-    with_two_front_ends(7, scenario)
+    run_with_two_front_ends(7, scenario)
 
 
 def test_a_change_just_after_the_key_was_cached_takes_effect_within_a_second() -> None:
@@ -168,16 +172,16 @@ def test_a_change_just_after_the_key_was_cached_takes_effect_within_a_second() -
 
     async def scenario(at: Installation, on: TwoFrontEnds) -> None:
         asking = ContinuousUse(on)
-        for _ in range(PHASES):
+        for _ in range(CACHE_PHASE_COUNT):
             await on.send(on.first, "DisableKey", KeyId=on.key)
             acknowledged = at.loop.time()
-            await asyncio.sleep(SECOND + 5 * BETWEEN)
-            assert asking.between(acknowledged + SECOND, inf) == {"DisabledException"}
+            await asyncio.sleep(PROPAGATION_SECONDS + 5 * REQUEST_INTERVAL_SECONDS)
+            assert asking.get_outcomes_between(acknowledged + PROPAGATION_SECONDS, inf) == {"DisabledException"}
             await on.send(on.first, "EnableKey", KeyId=on.key)
-            await asyncio.sleep(SECOND + BETWEEN)
-        assert on.key in asking.outcomes()
+            await asyncio.sleep(PROPAGATION_SECONDS + REQUEST_INTERVAL_SECONDS)
+        assert on.key in asking.stop_and_list_outcomes()
 
-    with_two_front_ends(9, scenario)
+    run_with_two_front_ends(9, scenario)
 
 
 def test_a_change_takes_effect_within_a_second_on_a_host_that_is_cut_off() -> None:
@@ -185,16 +189,16 @@ def test_a_change_takes_effect_within_a_second_on_a_host_that_is_cut_off() -> No
 
     async def scenario(at: Installation, on: TwoFrontEnds) -> None:
         for direction in DIRECTIONS:
-            at.network.part(*direction)
+            at.network.partition(*direction)
         asking = ContinuousUse(on)
-        await asyncio.sleep(SECOND)
+        await asyncio.sleep(PROPAGATION_SECONDS)
         await on.send(on.first, "DisableKey", KeyId=on.key)
         acknowledged = at.loop.time()
-        await asyncio.sleep(2 * SECOND)
-        assert asking.between(acknowledged + SECOND, inf) == {"DisabledException"}
-        assert on.key in asking.outcomes()
+        await asyncio.sleep(2 * PROPAGATION_SECONDS)
+        assert asking.get_outcomes_between(acknowledged + PROPAGATION_SECONDS, inf) == {"DisabledException"}
+        assert on.key in asking.stop_and_list_outcomes()
 
-    with_two_front_ends(10, scenario)
+    run_with_two_front_ends(10, scenario)
 
 
 @pytest.mark.parametrize("lost", HOSTS)
@@ -203,19 +207,19 @@ def test_no_request_fails_when_the_other_host_vanishes(lost: str) -> None:
 
     async def scenario(at: Installation, on: TwoFrontEnds) -> None:
         asking = ContinuousUse(on, on.other if lost == "host-1" else on.first)
-        await asyncio.sleep(SECOND)
+        await asyncio.sleep(PROPAGATION_SECONDS)
         for direction in DIRECTIONS:
-            at.network.part(*direction)
+            at.network.partition(*direction)
         at.kill_host(lost)
-        await asyncio.sleep(5 * SECOND)
+        await asyncio.sleep(5 * PROPAGATION_SECONDS)
         for direction in DIRECTIONS:
-            at.network.join(*direction)
+            at.network.end_partition(*direction)
         for name in HOSTS[lost]:
             await at.start(name)
-        await asyncio.sleep(5 * SECOND)
-        assert set(asking.outcomes()) == {on.key}
+        await asyncio.sleep(5 * PROPAGATION_SECONDS)
+        assert set(asking.stop_and_list_outcomes()) == {on.key}
 
-    with_two_front_ends(11, scenario)
+    run_with_two_front_ends(11, scenario)
 
 
 def test_every_module_accepts_the_proofs_of_every_authentication_service() -> None:
@@ -225,12 +229,12 @@ def test_every_module_accepts_the_proofs_of_every_authentication_service() -> No
         asking = ContinuousUse(on, on.first)
         for ended in ("authentication", "module-1", "authentication-2", "module-2"):
             at.roles[ended].process.kill()
-            await asyncio.sleep(WORK_ITEM_TIMEOUT_SECONDS + SECOND)
+            await asyncio.sleep(WORK_ITEM_TIMEOUT_SECONDS + PROPAGATION_SECONDS)
             await at.start(ended)
-            await asyncio.sleep(SECOND)
-        assert set(asking.outcomes()) == {on.key}
+            await asyncio.sleep(PROPAGATION_SECONDS)
+        assert set(asking.stop_and_list_outcomes()) == {on.key}
 
-    with_two_front_ends(12, scenario)
+    run_with_two_front_ends(12, scenario)
 
 
 def test_a_grant_token_makes_a_grant_effective_immediately() -> None:
@@ -238,12 +242,12 @@ def test_a_grant_token_makes_a_grant_effective_immediately() -> None:
 
     async def scenario(_at: Installation, on: TwoFrontEnds) -> None:
         await on.send(on.first, "RevokeGrant", KeyId=on.key, GrantId=on.grant)
-        await asyncio.sleep(2 * SECOND)
+        await asyncio.sleep(2 * PROPAGATION_SECONDS)
         assert await on.use(on.other, OTHER_ACCOUNT) == "AccessDeniedException"
         to_other = {"GranteePrincipal": root_arn(OTHER_ACCOUNT), "Operations": ["Encrypt"]}
         made = await on.send(on.first, "CreateGrant", KeyId=on.key, **to_other)
         token = {"GrantTokens": [made["GrantToken"]]}
-        answer = await on.send(on.other, "Encrypt", OTHER_ACCOUNT, KeyId=on.key, Plaintext=PLAIN, **token)
+        answer = await on.send(on.other, "Encrypt", OTHER_ACCOUNT, KeyId=on.key, Plaintext=PLAINTEXT, **token)
         assert answer.get("KeyId") == on.key
 
-    with_two_front_ends(8, scenario)
+    run_with_two_front_ends(8, scenario)

@@ -11,9 +11,9 @@ from keystead.services.security_module.audit_export import AuditExportConnection
 from keystead.transport.audit_trail_server import MAX_OPEN_FILE_AGE_MS, RemovalPolicy
 from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.modules import ModuleDomain, ModuleHost
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 
-ARCHIVER: OperatorKey = person("archiver").key
+ARCHIVER: OperatorKey = make_person("archiver").key
 RETENTION_DAYS = 30
 ADDRESS = "module-1"
 
@@ -81,7 +81,7 @@ class ArchivedModule:
         """Advance the clock, by default far enough to finish an audit file."""
         self.host.domain.clock.time += milliseconds
 
-    def write_parts(self, count: int) -> None:
+    def write_audit_files(self, count: int) -> None:
         """Write audit files with two records each; all are finished by the archiver's next request."""
         for _ in range(count):
             self.use(2)

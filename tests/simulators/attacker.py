@@ -109,7 +109,7 @@ class Attacker:
 
     def take_memory(self, process: object) -> None:
         """Add everything that a module's objects reference, including any bytes of the size of a secret."""
-        for found in reachable_bytes(process):
+        for found in find_reachable_bytes(process):
             if len(found) == KEY_BYTES:
                 self.keys.add(found)
             elif found and len(found) % _ESCROW_ENTRY_BYTES == 0:  # root secrets that a module holds in escrow
@@ -129,7 +129,7 @@ class Attacker:
             self._open_locks()
             self._open_messages()
 
-    def decrypts(self, ciphertext: bytes) -> bytes | None:
+    def try_decrypt(self, ciphertext: bytes) -> bytes | None:
         """Return the plaintext of a customer's ciphertext, or None if no recovered key decrypts it."""
         blob = CiphertextBlob.decode(ciphertext)
         for material in self.materials.get(blob.key_id, set()):
@@ -280,7 +280,7 @@ class Attacker:
 _IGNORED_TYPES: tuple[type, ...] = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
 
-def reachable_bytes(process: object) -> Iterator[bytes]:
+def find_reachable_bytes(process: object) -> Iterator[bytes]:
     """Yield the bytes of every object reachable from this one, as a memory dump would show them."""
     seen: dict[int, object] = {}
     waiting: list[object] = [process]

@@ -97,7 +97,7 @@ class Platform:
         """The environment's public key as SubjectPublicKeyInfo."""
         return self.environment.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
-    def payload(self, now: int, **members: Any) -> dict[str, Any]:
+    def make_payload(self, now: int, **members: Any) -> dict[str, Any]:
         """Return the payload of an attestation document; members set to None are left out."""
         claims = {
             "module_id": "i-1234567890abcdef0-enc0123456789abcdef",
@@ -113,17 +113,17 @@ class Platform:
         }
         return {name: value for name, value in claims.items() if value is not None}
 
-    def document(self, now: int, **members: Any) -> bytes:
+    def make_document(self, now: int, **members: Any) -> bytes:
         """Return an attestation document signed by the firmware."""
-        return self.signed(cbor2.dumps(self.payload(now, **members)))
+        return self.sign_payload(cbor2.dumps(self.make_payload(now, **members)))
 
-    def signed(self, payload: bytes, protected: bytes = bytes.fromhex("a1013822")) -> bytes:
+    def sign_payload(self, payload: bytes, protected: bytes = bytes.fromhex("a1013822")) -> bytes:
         """Return a COSE_Sign1 of the payload (RFC 9052, section 4.4)."""
         to_sign = cbor2.dumps(["Signature1", protected, b"", payload])
         first, second = decode_dss_signature(self.firmware.key.sign(to_sign, ec.ECDSA(SHA384())))
         return cbor2.dumps([protected, {}, payload, first.to_bytes(48) + second.to_bytes(48)])
 
-    def decrypted(self, enveloped: bytes) -> bytes:
+    def decrypt_envelope(self, enveloped: bytes) -> bytes:
         """Decrypt a CMS envelope for the environment, with the parser rules of AWS's Nitro Enclaves SDK."""
         outer = BerReader(enveloped)
         outer.begin(0x30)

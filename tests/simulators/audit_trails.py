@@ -8,7 +8,7 @@ from keystead.core.audit.writing import AuditTrail
 from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims
 from keystead.host.system import HostLog
 from keystead.identifiers import OperatorId, key_arn, root_arn
-from tests.simulators.parties import FIXED_NOW_MS, module
+from tests.simulators.parties import FIXED_NOW_MS, make_module_identity
 
 ACCOUNT = "111122223333"
 REGION = "eu-central-1"
@@ -58,7 +58,7 @@ def make_session_claims(role: str, name: str) -> CallerClaims:
 def write_audit_file(directory: Path, *blocks: RecordBlock, by: str = "module-1") -> None:
     """Append one audit file to an audit trail, as a module does between its start and stop."""
     log = HostLog(directory)
-    trail = AuditTrail(log, module(by).signing)
+    trail = AuditTrail(log, make_module_identity(by).signing)
     for block in blocks:
         trail.record(block)
     trail.sign()

@@ -51,33 +51,35 @@ class KillableRepositories(TokenRepository, DomainKeyWriteControl):
 
     async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submission."""
-        await self._step(
+        await self._run_step(
             f"record {submission.decision.name}", lambda: self._tokens.save_submitted_domain_token(submission)
         )
 
     async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
-        await self._step("save promise", lambda: self._tokens.save_promise_to_install_token(token, member, promise))
+        await self._run_step("save promise", lambda: self._tokens.save_promise_to_install_token(token, member, promise))
 
     async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store an installation."""
-        await self._step("save installation", lambda: self._tokens.mark_token_installed_on_member(token, member, now))
+        await self._run_step(
+            "save installation", lambda: self._tokens.mark_token_installed_on_member(token, member, now)
+        )
 
     async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Store a stage."""
-        await self._step(f"set stage {stage.name}", lambda: self._tokens.set_token_installation_stage(token, stage))
+        await self._run_step(f"set stage {stage.name}", lambda: self._tokens.set_token_installation_stage(token, stage))
 
     async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon."""
-        await self._step("save abandonment", lambda: self._tokens.save_request_to_abandon_token(token, approved))
+        await self._run_step("save abandonment", lambda: self._tokens.save_request_to_abandon_token(token, approved))
 
     async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a release."""
-        await self._step("save release", lambda: self._tokens.save_consent_to_abandon_token(token, member, release))
+        await self._run_step("save release", lambda: self._tokens.save_consent_to_abandon_token(token, member, release))
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a token as abandoned."""
-        await self._step("mark abandoned", lambda: self._tokens.mark_abandoned(token))
+        await self._run_step("mark abandoned", lambda: self._tokens.mark_abandoned(token))
 
     async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the abandoned tokens."""
@@ -88,17 +90,17 @@ class KillableRepositories(TokenRepository, DomainKeyWriteControl):
         self._world.admitted[domain_key] = [
             host.module.membership.installed_domain.state.version for host in self._world.hosts
         ]
-        await self._step("admit", lambda: self._world.keys.allow_writes(domain_key, now))
+        await self._run_step("admit", lambda: self._world.keys.allow_writes(domain_key, now))
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:
         """Refuse records under a domain key."""
-        await self._step("fence", lambda: self._world.keys.block_writes(domain_key))
+        await self._run_step("fence", lambda: self._world.keys.block_writes(domain_key))
 
     async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the accepted tokens."""
         return await self._tokens.list_accepted_domain_tokens()
 
-    async def _step(self, name: str, change: Callable[[], Awaitable[None]]) -> None:
+    async def _run_step(self, name: str, change: Callable[[], Awaitable[None]]) -> None:
         world = self._world
         world.steps.append(name)
         fatal = world.fatal if len(world.steps) - 1 == (world.fatal or (-1, ""))[0] else None
@@ -125,7 +127,7 @@ class CoordinationWorld:
         self.network = SimNetwork(loop, seed)
         self.domain = ModuleDomain(modules, seed)
         self.domain.recovery |= recovery
-        self.domain.found()
+        self.domain.install_genesis()
         self.hosts = self.domain.hosts
         self.tokens = MemoryTokenRepository()
         """The token repository for coordinators that start from now on."""
@@ -146,7 +148,7 @@ class CoordinationWorld:
         """The request handler of that coordinator."""
         self._starts = 0
 
-    def forget(self) -> None:
+    def reset_repositories(self) -> None:
         """Give coordinators that start from now on empty repositories."""
         self.tokens = MemoryTokenRepository()
         self.documents = DomainTokenFiles(MemoryDisk(SeededRandomness(self.seed, "other documents")))
@@ -158,7 +160,7 @@ class CoordinationWorld:
         host.start()
 
         async def listen() -> None:
-            await self.network.of(process).listen(host.name, lambda: ModuleHandler(host.module))
+            await self.network.make_node(process).listen(host.name, lambda: ModuleHandler(host.module))
 
         await process.start(listen())
         return process
@@ -179,7 +181,7 @@ class CoordinationWorld:
         scratch = DomainTokenChain(self.domain.genesis, self.domain.state.domain_id)
         await rebuild_repository(scratch, self.documents, steps, steps, self.domain.clock, self.report)
         await coordinator.resume_token_installation()
-        node = self.network.of(process)
+        node = self.network.make_node(process)
         randomness = SeededRandomness(self.seed, f"{name}/{self._starts}")
         clock = self.domain.clock
         installers = [
@@ -191,7 +193,7 @@ class CoordinationWorld:
         await node.listen(name, lambda: OperatorConnection(handler))
 
     @property
-    def published(self) -> dict[int, bytes]:
+    def published_tokens(self) -> dict[int, bytes]:
         """The published tokens by version."""
         found = {version: self.documents.read_domain_token(version) for version in range(1, len(self.steps) + 1)}
         return {version: token for version, token in found.items() if token is not None}
@@ -200,7 +202,9 @@ class CoordinationWorld:
         """Record a log event."""
         self.events.append((event, fields))
 
-    def request(self, change: DomainChange | None = None, by: str = "officer") -> InstallDomainTokenRequest:
+    def make_install_request(
+        self, change: DomainChange | None = None, by: str = "officer"
+    ) -> InstallDomainTokenRequest:
         """Return a signed request to install a token for the change; by default one that adds a domain key."""
         current = self.hosts[0].module.membership.installed_domain
         self.domain.founded = current.state, current.hash
@@ -210,21 +214,21 @@ class CoordinationWorld:
     async def install(self, request: InstallDomainTokenRequest, at: str = "coordinator") -> InstalledVersion:
         """Return once the token is installed everywhere."""
         answer: InstalledVersion = await self.operator.start(
-            install_domain_token(self.network.of(self.operator), at, request)
+            install_domain_token(self.network.make_node(self.operator), at, request)
         )
         return answer
 
-    async def status(self, at: str = "coordinator") -> DomainStatus:
+    async def fetch_domain_status(self, at: str = "coordinator") -> DomainStatus:
         """Return the status that a coordinator reports."""
-        answer: DomainStatus = await self.operator.start(fetch_status(self.network.of(self.operator), at))
+        answer: DomainStatus = await self.operator.start(fetch_status(self.network.make_node(self.operator), at))
         return answer
 
-    async def until(self, condition: Callable[[], bool]) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Return once the condition holds, in virtual time."""
         while not condition():  # noqa: ASYNC110 - the condition has no event to wait on
             await asyncio.sleep(0.01)
 
-    async def quiet(self) -> bool:
+    async def is_quiet(self) -> bool:
         """Whether no request is repeated for two seconds, reconnections aside."""
         before = len(self.network.trace)
         await asyncio.sleep(2)

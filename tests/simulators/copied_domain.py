@@ -20,7 +20,7 @@ SECRET_PLAINTEXT = b"the recipe of the house"
 class CopiedDomain:
     """A domain and two customers' keys, each with a ciphertext, and copies of everything after every step."""
 
-    domain: ModuleDomain = field(default_factory=lambda: ModuleDomain().with_key())
+    domain: ModuleDomain = field(default_factory=lambda: ModuleDomain().install_domain_key())
     disks: list[dict[str, bytes]] = field(default_factory=list)
     records: list[KeyRecord] = field(default_factory=list)
     tokens: list[bytes] = field(default_factory=list)
@@ -33,15 +33,15 @@ class CopiedDomain:
         assert position is not None
         self.tokens.append(position.token)
         self.copy()
-        self.closed, self.kept = self.key(), self.key()
-        self.ciphertexts = {key: self.encrypted(key) for key in (self.closed, self.kept)}
+        self.closed, self.kept = self.create_shreddable_key(), self.create_shreddable_key()
+        self.ciphertexts = {key: self.make_ciphertext(key) for key in (self.closed, self.kept)}
 
     @property
     def record(self) -> KeyRecord:
         """The record of the key that its owner shreds."""
         return self.front_end.records[self.closed]
 
-    def key(self) -> KeyId:
+    def create_shreddable_key(self) -> KeyId:
         """Create a key with two versions and full permissions for its owner."""
         key = self.front_end.create()
         self.execute("PutKeyPolicy", key, PolicyName="default", Policy=SHREDDABLE_POLICY)
@@ -53,29 +53,29 @@ class CopiedDomain:
         assert self.execute(SHRED_KEY_OPERATION, self.closed)["ShreddingStatus"] == "SHRED_PENDING"
         self.marked = True
 
-    def status(self) -> str:
+    def read_shredding_status(self) -> str:
         """Return the shredding status of the first key."""
         return self.execute(DESCRIBE_SHREDDING_OPERATION, self.closed)["ShreddingStatus"]
 
-    def encrypted(self, key: KeyId) -> bytes:
+    def make_ciphertext(self, key: KeyId) -> bytes:
         """Return a ciphertext under a key."""
         answer = self.execute("Encrypt", key, Plaintext=base64.b64encode(SECRET_PLAINTEXT).decode())
         return base64.b64decode(answer["CiphertextBlob"])
 
     def execute(self, operation: str, key: KeyId, **members: object) -> dict[str, str]:
         """Perform an operation on a key, then copy everything."""
-        outcome = self.outcome(operation, key, **members)
+        outcome = self.try_execute(operation, key, **members)
         assert outcome.code == "", (outcome.code, outcome.message)
         self.copy()
         answer: dict[str, str] = json.loads(bytes(outcome.body) or "{}")
         return answer
 
-    def outcome(
+    def try_execute(
         self, operation: str, key: KeyId, record: KeyRecord | None = None, /, **members: object
     ) -> WorkItemResult:
         """Return the outcome of an operation on a key, with the stored record or another one."""
         body = json.dumps({"KeyId": key, **members}).encode()
-        return self.front_end.single(operation, body, record or self.front_end.records[key])
+        return self.front_end.submit_one(operation, body, record or self.front_end.records[key])
 
     def copy(self) -> None:
         """Copy every disk and the whole repository."""
@@ -87,7 +87,7 @@ class CopiedDomain:
         token = self.domain.propose(requested)
         self.tokens.append(token)
         self.copy()
-        self.domain.promises(token)
+        self.domain.collect_install_promises(token)
         self.copy()
         self.domain.install(token)
         self.copy()
@@ -95,7 +95,7 @@ class CopiedDomain:
     def rewrap(self) -> None:
         """Rewrap all records under the newest domain key, as the coordinator does."""
         for key, record in self.front_end.records.items():
-            outcome = self.domain.rewrapped(record)
+            outcome = self.domain.rewrap_record(record)
             assert outcome.change is not None
             assert outcome.left_behind is bool(self.marked and key == self.closed)
             self.front_end.records[key] = apply_key_change(record, outcome.change)
@@ -110,7 +110,7 @@ class CopiedDomain:
         """Drop a domain key."""
         self.change(RetireDomainKey(domain_key))
         self.domain.clock.time += self.domain.state.parameters.retirement_ms
-        offers = self.domain.offers(domain_key)
+        offers = self.domain.collect_proposed_sealing_keys(domain_key)
         self.copy()
         self.change(DropDomainKey(domain_key, offers, ()))
         self.begin_session()
@@ -120,7 +120,7 @@ class CopiedDomain:
         records, self.front_end = self.front_end.records, FrontEnd(self.domain)
         self.front_end.records = records
 
-    def attacker(self) -> Attacker:
+    def make_attacker(self) -> Attacker:
         """Return an attacker with all copies, and with the present disks and memory of all members.
 
         It has the present content of the root slots, but no earlier one.
@@ -137,6 +137,6 @@ class CopiedDomain:
             attacker.take_log(host.event_log.lines)
         if isinstance(self.domain, MemorySlotDomain):
             attacker.take_memory(self.domain.keepers)
-            attacker.take_memory([self.domain.at(number).deposits for number in range(len(self.domain.hosts))])
+            attacker.take_memory([self.domain.get_host(number).deposits for number in range(len(self.domain.hosts))])
             attacker.take_traffic(self.domain.recorded)
         return attacker

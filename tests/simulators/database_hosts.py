@@ -32,7 +32,7 @@ class SimulatedHost:
         client, _ = pinned_certificates.generate(signer.hex(), POSTGRESQL_USER_NAME)
         self.introduction = DatabaseHostAnnouncement(DOMAIN, signer, name, f"{name}.example", server, client)
 
-    def signed(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
+    def make_signed_introduction(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
         """Return the host's signed introduction, optionally with changed fields or another key."""
         return HOST_ANNOUNCEMENT_CODEC.encode(
             replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519

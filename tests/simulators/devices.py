@@ -61,20 +61,20 @@ class DeviceHost(ModuleHost):
 
     domain: "DeviceDomain"
 
-    def root_slot(self) -> RootSecretStorage:
+    def open_root_secret_storage(self) -> RootSecretStorage:
         """Return the root slot in the module's device."""
         if self.name in self.domain.in_memory:
-            return super().root_slot()
+            return super().open_root_secret_storage()
         if not hasattr(self, "device"):
             pin = self.domain.folder / "pin"
             pin.write_text(PASSWORD)
             pin_file = PinFile(pin, MemoryDisk(self.randomness))
             token = Pkcs11Token(self.domain.library, self.name, pin_file, self.name.encode())
-            self.device = DirectDevice(token, DomainTracker(self.published))
+            self.device = DirectDevice(token, DomainTracker(self.read_published_domain))
         self.device.close()
         return RootSecretsInHsm(Hsm(self.device))
 
-    def published(self) -> DomainDirectory:
+    def read_published_domain(self) -> DomainDirectory:
         """Return the documents of the domain, verified."""
         assert self.pinned is not None
         return DomainDirectory(self.domain.documents, self.pinned)
@@ -89,15 +89,15 @@ class DeviceDomain(ModuleDomain):
         self.documents = MemoryDisk(SeededRandomness(0, "documents"))
         super().__init__(modules, 0, DeviceHost)
 
-    def at(self, number: int) -> DeviceHost:
+    def get_host(self, number: int) -> DeviceHost:
         """Return a host by number."""
         host = self.hosts[number]
         assert isinstance(host, DeviceHost)
         return host
 
-    def found(self) -> ModuleDomain:
+    def install_genesis(self) -> ModuleDomain:
         """Also publish the genesis."""
-        super().found()
+        super().install_genesis()
         self.publish(self.documents, 0)
         return self
 

@@ -42,9 +42,9 @@ class EventLookupHost:
 
     def __init__(self, folder: Path, seed: int = 0) -> None:
         self.folder = folder
-        self.domain = ModuleDomain(2, seed).with_key()
+        self.domain = ModuleDomain(2, seed).install_domain_key()
         self.hosts = {host.name: host for host in self.domain.hosts}
-        self.front_ends = self.sessions()
+        self.front_ends = self.make_front_ends()
         self.down: set[str] = set()
         """Addresses that refuse connections."""
         self.retention = _UNLIMITED_RETENTION
@@ -55,7 +55,7 @@ class EventLookupHost:
         self.refused: list[str] = []
         self.start_reader()
 
-    def sessions(self) -> list[FrontEnd]:
+    def make_front_ends(self) -> list[FrontEnd]:
         """Return a front end for each module, which share the keys."""
         found = [FrontEnd(self.domain, index) for index in range(2)]
         records = self.front_ends[0].records if hasattr(self, "front_ends") else {}
@@ -104,7 +104,7 @@ class EventLookupHost:
         """Fail, because nothing listens through this network."""
         raise AssertionError(address, accept)
 
-    def key(self, account: AccountId = ACCOUNT, **members: Any) -> KeyId:
+    def create_key(self, account: AccountId = ACCOUNT, **members: Any) -> KeyId:
         """Create a key at the first module."""
         created = self.use("CreateKey", members, account=account)
         return KeyId(created["KeyMetadata"]["KeyId"])
@@ -123,24 +123,24 @@ class EventLookupHost:
         front_end = self.front_ends[module]
         records = [front_end.records[key] for key in keys]
         body = json.encode(members)
-        outcome = front_end.single(action, body, *records, account=account, principal=root_arn(account))
+        outcome = front_end.submit_one(action, body, *records, account=account, principal=root_arn(account))
         return {"error": outcome.code} if outcome.code else json.decode(bytes(outcome.body) or b"{}")
 
-    def permit(
+    def authorize_event_request(
         self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS_OPERATION, **members: Any
     ) -> tuple[AdmittedRequest, ExecutedRequest]:
         """Have a module authorize a customer's request for events."""
         body, front_end = json.encode(members), self.front_ends[0]
         operation: Operation = OPERATIONS[action]
-        outcome = front_end.single(action, body, account=account, principal=root_arn(account))
+        outcome = front_end.submit_one(action, body, account=account, principal=root_arn(account))
         authenticated = AuthenticatedRequest(b"", b"", account, REGION)
         return AdmittedRequest(operation, body, decode_request(action, body), authenticated), ExecutedRequest(outcome)
 
-    async def events(
+    async def request_events(
         self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS_OPERATION, **members: Any
     ) -> dict[str, Any]:
         """Return the response that the customer receives."""
-        admitted, executed = self.permit(account, action, **members)
+        admitted, executed = self.authorize_event_request(account, action, **members)
         for address in self.reader.add_new_modules():
             await self.reader.catch_up(address)
         stage = self.lookup if action == LOOKUP_EVENTS_OPERATION else self.counting
@@ -151,19 +151,19 @@ class EventLookupHost:
 
     def look_up(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
         """Call LookupEvents from outside an event loop."""
-        return asyncio.run(self.events(account, **members))
+        return asyncio.run(self.request_events(account, **members))
 
     def count(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
         """Call CountEvents from outside an event loop."""
-        return asyncio.run(self.events(account, COUNT_EVENTS_OPERATION, **members))
+        return asyncio.run(self.request_events(account, COUNT_EVENTS_OPERATION, **members))
 
-    def names(self, account: AccountId = ACCOUNT, **members: Any) -> list[str]:
+    def list_event_names(self, account: AccountId = ACCOUNT, **members: Any) -> list[str]:
         """Return the event names, newest first, except those of LookupEvents itself."""
         found = [event["EventName"] for event in self.look_up(account, **members)["Events"]]
         return [name for name in found if name != LOOKUP_EVENTS_OPERATION]
 
     @contextmanager
-    def without(self, *addresses: str) -> Iterator[None]:
+    def block_addresses(self, *addresses: str) -> Iterator[None]:
         """Refuse connections to these addresses within the block."""
         self.down |= {*addresses}
         yield

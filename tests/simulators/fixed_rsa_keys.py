@@ -22,11 +22,11 @@ def check_once(spec: str, private: Buffer) -> None:
     _cached_check(spec, bytes(private))
 
 
-def private_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
+def load_fixed_private_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
     """Return the owner's private key as PKCS #8 in DER."""
     return (_KEY_DIRECTORY / f"{owner}.{spec}.der").read_bytes()
 
 
-def public_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
+def load_fixed_public_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
     """Return the owner's public key as SubjectPublicKeyInfo in DER."""
-    return derive_public_key(spec, private_key(owner, spec))
+    return derive_public_key(spec, load_fixed_private_key(owner, spec))

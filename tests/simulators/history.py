@@ -138,19 +138,19 @@ class History:
     closing: float | None = None
     """When the faults ended and the final check of all acknowledged data began."""
 
-    def done(self, call: Call, returned: float, answer: CallResponse) -> None:
+    def record_success(self, call: Call, returned: float, answer: CallResponse) -> None:
         """Record a successful call."""
         self.calls.append(replace(call, fate=CallOutcome.DONE, returned=returned, answer=answer))
 
-    def refused(self, call: Call, returned: float, code: str) -> None:
+    def record_rejection(self, call: Call, returned: float, code: str) -> None:
         """Record an error that means that the call had no effect."""
         self.calls.append(replace(call, fate=CallOutcome.REFUSED, returned=returned, code=code))
 
-    def unknown(self, call: Call, code: str) -> None:
+    def record_unknown_outcome(self, call: Call, code: str) -> None:
         """Record that the client cannot know whether the call took effect."""
         self.calls.append(replace(call, fate=CallOutcome.UNKNOWN, code=code))
 
-    def expose(self, exposures: Iterable[Exposure]) -> None:
+    def record_exposures(self, exposures: Iterable[Exposure]) -> None:
         """Record bytes that were seen outside the modules."""
         self.exposures.extend(exposures)
 
@@ -162,7 +162,7 @@ class History:
             uses = [use for account in fields[0] for use in msgspec.msgpack.decode(account)[-1]]
             self.audit.extend(AuditRecord(format_request_id(use[0]).decode(), at) for use in uses)
 
-    def trace(self) -> bytes:
+    def compute_digest(self) -> bytes:
         """Return a digest of the observed calls and states, in order.
 
         It is equal for two runs with the same seed. It leaves out hashes of tokens and what derives from them, because

@@ -50,7 +50,7 @@ class TokenHistory:
     """The token's sealed random keys, by recipient module."""
 
     @property
-    def newcomers(self) -> frozenset[ModuleId]:
+    def new_members(self) -> frozenset[ModuleId]:
         """Return the modules that the token adds."""
         return self.successor.state.active_member_ids - self.predecessor.members_by_id.keys()
 
@@ -60,7 +60,7 @@ class AdversarialDomain:
 
     def __init__(self, founders: int = 3, seed: int = 0, kind: type[ModuleDomain] = ModuleDomain) -> None:
         self.domain = kind(founders, seed)
-        self.domain.with_key()
+        self.domain.install_domain_key()
         self.destroyed: ModuleHost | None = None
         self.tokens: list[TokenHistory] = []
         self.requests: list[tuple[TokenHistory, bytes]] = []
@@ -75,7 +75,7 @@ class AdversarialDomain:
         self.check()
 
     @property
-    def living(self) -> list[ModuleHost]:
+    def living_hosts(self) -> list[ModuleHost]:
         """Every module except the destroyed one."""
         return [host for host in self.domain.hosts if host is not self.destroyed]
 
@@ -89,7 +89,7 @@ class AdversarialDomain:
         newcomer.call(messages.Ingest(position.token, position.promises))
         self.domain.hosts.append(newcomer)
 
-    def offer(self, host: ModuleHost, dropping: bytes = b"") -> bytes | None:
+    def request_proposed_sealing_key(self, host: ModuleHost, dropping: bytes = b"") -> bytes | None:
         """Return a module's offer for a token that drops this domain key, or None if it makes none."""
         answer = self.call(host, messages.MakeOffer(dropping))
         return answer.offer if isinstance(answer, messages.ProposedSealingKeyResponse) else None
@@ -107,7 +107,7 @@ class AdversarialDomain:
         """Have a module create a token; without ``asked``, the request is a forgery that no quorum signed."""
         current = host.module.membership.installed_domain
         self.domain.founded = current.state, current.hash
-        approved = self.domain.approved(change)
+        approved = self.domain.make_approved_request(change)
         answer = self.call(host, messages.Propose(approved if asked else _strip_signatures(approved)))
         if not isinstance(answer, messages.DomainTokenResponse):
             return None
@@ -136,7 +136,7 @@ class AdversarialDomain:
         if lost is None:
             lost = () if self.destroyed is None else (self.destroyed.module.identity.id,)
         self.domain.founded = token_history.predecessor, token_history.predecessor_hash
-        request = self.domain.approved(AbandonPendingDomainToken(token_history.successor.hash, lost))
+        request = self.domain.make_approved_request(AbandonPendingDomainToken(token_history.successor.hash, lost))
         self.requests.append((token_history, request))
         return request
 
@@ -187,7 +187,7 @@ class AdversarialDomain:
                 self.observed_actions.add("hand-over")
         return bool(token_history.imported_random_key)
 
-    def serve(self, host: ModuleHost, token_history: TokenHistory) -> bool:
+    def send_domain_keys(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Send a module the keys of a token; return whether it starts to serve."""
         before = bool(host.module.membership.installed_domain.keys)
         for sealed in token_history.imported_random_key[host.module.identity.id]:
@@ -204,7 +204,7 @@ class AdversarialDomain:
             return True
         # A quorum can still abandon a token if it declares the only module that installed it lost.
         return self.is_ending and any(
-            one.module.identity.id in ids and self._has_installed(one, token_history) for one in self.living
+            one.module.identity.id in ids and self._has_installed(one, token_history) for one in self.living_hosts
         )
 
     def _has_installed(self, host: ModuleHost, token_history: TokenHistory) -> bool:
@@ -215,7 +215,7 @@ class AdversarialDomain:
             at = predecessors[at]
         return at == token_history.successor.hash
 
-    def abandonment_proofs(self, host: ModuleHost) -> list[ProofOfAbandonedDomainToken]:
+    def list_abandonment_proofs(self, host: ModuleHost) -> list[ProofOfAbandonedDomainToken]:
         """Return every proof that the token which a module promised was abandoned."""
         promised = host.module.membership.pending_domain_token_hash
         return [
@@ -226,7 +226,7 @@ class AdversarialDomain:
 
     def check(self) -> None:
         """Compare every living module with all earlier observations; raises InvariantViolated."""
-        for host in self.living:
+        for host in self.living_hosts:
             current = host.module.membership.installed_domain
             version = current.state.version
             self.installed_by[version][current.hash].add(host.name)
@@ -252,7 +252,7 @@ class AdversarialDomain:
         current, module = host.module.membership.installed_domain, host.module.identity.id
         if current.state.find_member(module) is None:
             return False
-        let_in = [one for one in self.tokens if one.successor.hash == current.hash and module in one.newcomers]
+        let_in = [one for one in self.tokens if one.successor.hash == current.hash and module in one.new_members]
         return bool(current.keys) or not let_in
 
     def check_dropped_keys(self) -> None:
@@ -263,11 +263,11 @@ class AdversarialDomain:
         """
         states = [
             host.module.membership.installed_domain.state
-            for host in self.living
+            for host in self.living_hosts
             if not host.module.membership.has_no_domain
         ]
         state = max(states, key=lambda one: one.version)
-        for host, dropped in product(self.living, state.dropped):
+        for host, dropped in product(self.living_hosts, state.dropped):
             holders = [
                 one
                 for one in state.list_recipients_of_domain_key(DomainKeyId(dropped.id))
@@ -278,13 +278,13 @@ class AdversarialDomain:
 
     def _check_key_is_gone(self, host: ModuleHost, dropped: bytes) -> None:
         for token_history in self.tokens:
-            if any(entry.id == dropped for entry in token_history.successor.state.domain_keys) and self.opens(
-                host, token_history
-            ):
+            if any(
+                entry.id == dropped for entry in token_history.successor.state.domain_keys
+            ) and self.can_open_domain_keys(host, token_history):
                 raise InvariantViolated(f"{host.name} still opens a token with a domain key that it dropped")
         self.observed_actions.add("closed")
 
-    def opens(self, host: ModuleHost, token_history: TokenHistory) -> bool:
+    def can_open_domain_keys(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Whether a module can open the domain keys of a token with anything that it holds."""
         state_store = host.module.membership._state_store  # noqa: SLF001 - an attacker who stole the module would look here too
         given = token_history.imported_random_key[state_store.identity.id] | {b""}
@@ -297,7 +297,7 @@ class AdversarialDomain:
                 continue
         return False
 
-    def end(self) -> int:
+    def drive_to_agreement(self) -> int:
         """Act as an honest coordinator and quorum until all modules have one version; return it.
 
         Raises InvariantViolated.
@@ -305,13 +305,14 @@ class AdversarialDomain:
         self.is_ending = True
         self._repeat_until_stable(self._advance_one_module)
         leader = max(
-            filter(self._is_serving, self.living), key=lambda one: one.module.membership.installed_domain.state.version
+            filter(self._is_serving, self.living_hosts),
+            key=lambda one: one.module.membership.installed_domain.state.version,
         )
         last = self.propose(leader, self._choose_last_change(leader))
         if last is None:
             raise InvariantViolated("no member can create a token any more")
         self._abandon_other_tokens(last)
-        for host in self.living:
+        for host in self.living_hosts:
             if host.module.identity.id in get_members_needed_to_install_token(last.predecessor, last.successor):
                 abandonment_proof = next(iter(self._list_final_proofs(host)), None)
                 if not self.promise(host, last, abandonment_proof):
@@ -328,11 +329,11 @@ class AdversarialDomain:
         return last.successor.state.version
 
     def _list_final_proofs(self, host: ModuleHost) -> list[ProofOfAbandonedDomainToken]:
-        return [one for one in self.abandonment_proofs(host) if one.approved in self._final]
+        return [one for one in self.list_abandonment_proofs(host) if one.approved in self._final]
 
     def _abandon_other_tokens(self, last: TokenHistory) -> None:
         """Have a quorum abandon every promised token but the last."""
-        bound = {host.module.membership.pending_domain_token_hash for host in self.living} - {None}
+        bound = {host.module.membership.pending_domain_token_hash for host in self.living_hosts} - {None}
         self._final.clear()
         for token_history in [one for one in self.tokens if one.successor.hash in bound]:
             if token_history.predecessor_hash != last.predecessor_hash:
@@ -349,7 +350,7 @@ class AdversarialDomain:
 
     def _list_possible_installers(self, token_history: TokenHistory) -> list[ModuleHost]:
         ids = get_members_before_or_after_change(token_history.predecessor, token_history.successor)
-        return [host for host in self.living if host.module.identity.id in ids]
+        return [host for host in self.living_hosts if host.module.identity.id in ids]
 
     def _choose_last_change(self, leader: ModuleHost) -> DomainChange:
         lost = self.destroyed
@@ -360,16 +361,17 @@ class AdversarialDomain:
 
     def _advance_one_module(self) -> bool:
         """Send every module whatever it accepts; return whether one advanced."""
-        for host, token_history in product(self.living, self.tokens):
+        for host, token_history in product(self.living_hosts, self.tokens):
             if token_history.successor.hash == self._get_token_hash(host) and not self._is_serving(host):
-                givers = [one for one in self.living if self._is_serving(one)]
+                givers = [one for one in self.living_hosts if self._is_serving(one)]
                 if any(
-                    self.export_random_key(one, token_history) and self.serve(host, token_history) for one in givers
+                    self.export_random_key(one, token_history) and self.send_domain_keys(host, token_history)
+                    for one in givers
                 ):
                     return True
         return any(
             self.install(host, token_history)
-            for host in self.living
+            for host in self.living_hosts
             for token_history in self.tokens
             if (token_history.predecessor_hash == self._get_token_hash(host) and token_history.promises)
             or self._is_unreported(host, token_history)

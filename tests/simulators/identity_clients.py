@@ -59,7 +59,7 @@ class IdentityClients:
             **options,
         )
 
-    def client(self, service: str, key: tuple[str, ...] = (), *, check: bool = True) -> Any:
+    def make_client(self, service: str, key: tuple[str, ...] = (), *, check: bool = True) -> Any:
         """Return a client for an access key, by default the root user's.
 
         Session credentials have the token as their third item. ``check`` enables botocore's own parameter validation.
@@ -77,16 +77,16 @@ class IdentityClients:
         client.meta.events.register("before-send", self._handle_request)
         return client
 
-    def user(self, name: str, *policies: object, path: str = "/") -> Any:
+    def create_user_with_client(self, name: str, *policies: object, path: str = "/") -> Any:
         """Create a user with these inline policies and return an IAM client with that user's access key."""
-        root = self.client("iam")
+        root = self.make_client("iam")
         root.create_user(UserName=name, Path=path)
         for number, policy in enumerate(policies):
             root.put_user_policy(UserName=name, PolicyName=f"p{number}", PolicyDocument=json.dumps(policy))
         key = root.create_access_key(UserName=name)["AccessKey"]
-        return self.client("iam", (key["AccessKeyId"], key["SecretAccessKey"]))
+        return self.make_client("iam", (key["AccessKeyId"], key["SecretAccessKey"]))
 
-    def session(self, arn: str, **fields: Any) -> tuple[str, str, str]:
+    def make_session_credentials(self, arn: str, **fields: Any) -> tuple[str, str, str]:
         """Return the credentials of a new session that expires in an hour."""
         now = int(datetime.now(UTC).timestamp()) * 1000
         identity = find_identity(self.credentials.identities, arn)

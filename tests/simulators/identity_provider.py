@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlencode, urlsplit
 
-from tests.simulators.web_tokens import HEADER, encode_base64url, key_set, signed_token
+from tests.simulators.web_tokens import HEADER, encode_base64url, make_key_set, make_signed_token
 
 CLIENT_ID = "keystead-cli"
 DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
@@ -108,7 +108,7 @@ class IdentityProvider:
                     "scopes_supported": ["openid", "email"],
                 }
             case "/keys":
-                return 200, self.keys()
+                return 200, self.make_key_set()
             case "/device" if form["client_id"] == CLIENT_ID and "offline_access" not in form["scope"]:
                 if self.demands_pkce != ("code_challenge" in form):
                     return 400, {"error": "invalid_request"}
@@ -136,14 +136,14 @@ class IdentityProvider:
                 challenge = encode_base64url(sha256(form["code_verifier"].encode()).digest())
                 if self._codes["device"]["code_challenge"] != challenge:
                     return 400, {"error": "invalid_grant"}
-        return 200, {"id_token": self.token(**nonce), "refresh_token": "refresh", "token_type": "Bearer"}
+        return 200, {"id_token": self.make_id_token(**nonce), "refresh_token": "refresh", "token_type": "Bearer"}
 
-    def keys(self) -> dict[str, Any]:
+    def make_key_set(self) -> dict[str, Any]:
         """Return the public keys, as a JSON Web Key Set."""
-        return key_set(self.key, kid=str(self.key))
+        return make_key_set(self.key, kid=str(self.key))
 
-    def token(self, **claims: Any) -> str:
+    def make_id_token(self, **claims: Any) -> str:
         """Return an ID token for the person."""
         now = int(time.time())
         standard = {"iss": self.url, "aud": CLIENT_ID, "iat": now, "exp": now + self.lifetime}
-        return signed_token({**standard, **self.claims, **claims}, {**HEADER, "kid": str(self.key)}, self.key)
+        return make_signed_token({**standard, **self.claims, **claims}, {**HEADER, "kid": str(self.key)}, self.key)

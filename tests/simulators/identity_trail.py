@@ -17,10 +17,10 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomness, SettableClock
 
-SERVICE = person("authentication", Permission.VOUCH)
+SERVICE = make_person("authentication", Permission.VOUCH)
 KEY = SERVICE.key
 AUDIT_EVENT = build_host_event(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 

@@ -43,7 +43,7 @@ from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
 from keystead.services.security_module.key_stores import SigningKeyStoreClient
 from tests.simulators.operations import SimulatedService
-from tests.simulators.parties import member, module, person
+from tests.simulators.parties import make_domain_member, make_module_identity, make_person
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 MODULE = "module-1"
@@ -148,11 +148,11 @@ class SimulatedKeyStores:
         randomness = SeededRandomness(3, SERVICE)
         self.disk = MemoryDisk(randomness)
         self.backing = SimulatedBackend(randomness)
-        identity, key = module(MODULE), person(SERVICE).key
+        identity, key = make_module_identity(MODULE), make_person(SERVICE).key
         service = self.service
-        service.domain = structs.replace(service.domain, members=(member(MODULE),))
+        service.domain = structs.replace(service.domain, members=(make_domain_member(MODULE),))
         service.key_stores = SigningKeyStoreClient(identity.id, identity.signing, (key.public_key,))
-        service.carry = self.carry
+        service.carry = self.relay_request
         self.start()
 
     def start(self) -> None:
@@ -165,12 +165,19 @@ class SimulatedKeyStores:
         self.reconciliation = Reconciler(
             self.register, backings, self, lambda *response: self.unfinished.append(response)
         )
-        signing = person(SERVICE).key
+        signing = make_person(SERVICE).key
         self.handler = RequestHandler(
-            self.register, administration, self.reconciliation, backings, self.domain, self, signing, self.rate
+            self.register,
+            administration,
+            self.reconciliation,
+            backings,
+            self.get_domain_state,
+            self,
+            signing,
+            self.rate,
         )
 
-    def domain(self) -> DomainState:
+    def get_domain_state(self) -> DomainState:
         """The domain's state."""
         return self.service.domain
 
@@ -182,9 +189,9 @@ class SimulatedKeyStores:
         """The service's time in seconds."""
         return self.service.clock / 1000
 
-    def carry(self, request: bytes) -> bytes:
+    def relay_request(self, request: bytes) -> bytes:
         """Return the response to a key store request."""
-        self.carried.append(verify_request(request, get_active_member_keys(self.domain()), self.now()))
+        self.carried.append(verify_request(request, get_active_member_keys(self.get_domain_state()), self.now()))
         return self.tamper(self.loop.run_until_complete(self.handler.handle_request(request)))
 
     def reconcile(self) -> None:
@@ -194,14 +201,14 @@ class SimulatedKeyStores:
 
     def _report_keys(self, wanted: tuple[BackingKeyMapping, ...]) -> tuple[BackingKeyMapping, ...]:
         """Report keys as a module does; return the keys to report next."""
-        records = {metadata.arn: metadata for metadata in map(self.service.key_metadata, self.service.records)}
+        records = {metadata.arn: metadata for metadata in map(self.service.read_key_metadata, self.service.records)}
         fates = {
             binding: get_state_of_backed_kms_key(binding, records[binding.resource])
             if binding.resource in records
             else "missing"
             for binding in wanted
         }
-        identity = module(MODULE)
+        identity = make_module_identity(MODULE)
         findings = tuple([KmsKeyStatus(binding, found) for binding, found in fates.items() if found is not None])
         request = sign_request(
             build_reconcile_request(identity.id, self.now(), findings), identity.signing.sign_ed25519
@@ -222,7 +229,7 @@ class SimulatedKeyStores:
 
 
 @contextmanager
-def simulated_key_stores(service: SimulatedService) -> Iterator[SimulatedKeyStores]:
+def run_simulated_key_stores(service: SimulatedService) -> Iterator[SimulatedKeyStores]:
     """Give the service key stores for the duration of the block."""
     with asyncio.Runner() as runner:
         yield SimulatedKeyStores(service, runner.get_loop())

@@ -90,9 +90,9 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def create_future(self) -> asyncio.Future[Any]:
         """Return a future of this loop."""
-        return _SimFuture(self.next_number(), self)
+        return _SimFuture(self.allocate_number(), self)
 
-    def next_number(self) -> int:
+    def allocate_number(self) -> int:
         """Return the number of the next future or task."""
         self._numbered += 1
         return self._numbered
@@ -195,7 +195,7 @@ def _may_run(handle: asyncio.Handle) -> bool:
 
 def _create_task(loop: SimLoop, coroutine: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
     """Create a task and have its process reference it, so that a dead process's tasks are never finalised."""
-    task = _SimTask(loop.next_number(), coroutine, loop=loop, **options)
+    task = _SimTask(loop.allocate_number(), coroutine, loop=loop, **options)
     context = options.get("context")
     process = current_process.get() if context is None else context.get(current_process)
     if process is not None:

@@ -38,7 +38,7 @@ from tests.simulators.memory_rotations import MemoryRotationRepository
 _LIVE: Final = "live"
 _LEFT_BEHIND: Final = "left behind"
 _ELSEWHERE: Final = "elsewhere"
-_HEAD: Final = -1
+_METADATA_PSEUDO_VERSION: Final = -1
 """The pseudo-version under which the metadata record's domain key is stored."""
 
 
@@ -220,7 +220,7 @@ class MemoryKeyRepository(
         self._state = next_state
         self._left_behind |= left_behind
         if replaced:
-            self._rotations.rewrapped(rotation, replaced, now)
+            self._rotations.add_rewrapped_count(rotation, replaced, now)
         return RewrapResult(replaced)
 
     def _copy_state(self) -> _State:
@@ -250,7 +250,7 @@ class MemoryKeyRepository(
 
     def _classify_key(self, key_id: KeyId, domain_key: DomainKeyId) -> str:
         homes = self._state.domain_keys[key_id]
-        if homes[_HEAD] == domain_key:
+        if homes[_METADATA_PSEUDO_VERSION] == domain_key:
             return _LIVE
         if domain_key not in homes.values():
             return _ELSEWHERE
@@ -291,7 +291,7 @@ def _is_as_listed(state: _State, moved: RewrapOutcome) -> bool:
 
 
 def _get_domain_keys(key: KeyChange) -> dict[int, DomainKeyId]:
-    return {_HEAD: key.head_domain_key} | {token.version: token.domain_key for token in key.tokens}
+    return {_METADATA_PSEUDO_VERSION: key.head_domain_key} | {token.version: token.domain_key for token in key.tokens}
 
 
 def _put_alias(state: _State, alias: AliasChange) -> None:

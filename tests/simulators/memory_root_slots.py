@@ -47,7 +47,7 @@ class MemorySlotHost(ModuleHost):
                     other.deposit(self.name)
         super().start()
 
-    def root_slot(self) -> RootSecretStorage:
+    def open_root_secret_storage(self) -> RootSecretStorage:
         """Return the root slot, restored from every other module."""
         fits = partial(can_open, self.disk)
         self.slot = RootSecretsInMemory(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)
@@ -85,7 +85,7 @@ class MemorySlotDomain(ModuleDomain):
         }
         super().__init__(modules, seed, MemorySlotHost)
 
-    def at(self, number: int) -> MemorySlotHost:
+    def get_host(self, number: int) -> MemorySlotHost:
         """Return a host by number."""
         host = self.hosts[number]
         assert isinstance(host, MemorySlotHost)

@@ -43,7 +43,7 @@ class MemoryRotationRepository(RotationRepository):
         self._rotations[-1] = stored
         return stored
 
-    def rewrapped(self, rotation: int, count: int, now: int) -> None:
+    def add_rewrapped_count(self, rotation: int, count: int, now: int) -> None:
         """Add to the count of rewrapped keys."""
         last = self._rotations[-1]
         if last.number == rotation:

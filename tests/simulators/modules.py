@@ -63,14 +63,14 @@ from keystead.services.security_module.module import OperatingSystemInterfaces, 
 from keystead.services.security_module.server import ModuleHandler
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
-from tests.simulators.policies import policy_allowing_shredding
+from tests.simulators.policies import make_shreddable_policy
 from tests.simulators.proofs import ClaimsProver, list_existing_principals
 from tests.simulators.signers import Signer
 from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomness, SettableClock
 
 ACCOUNT = AccountId("111122223333")
 REGION = Region("eu-central-1")
-SHREDDABLE_POLICY = policy_allowing_shredding(ACCOUNT)
+SHREDDABLE_POLICY = make_shreddable_policy(ACCOUNT)
 
 
 @dataclass
@@ -83,7 +83,7 @@ class LogLines:
         """Add a line."""
         self.lines.append(line)
 
-    def events(self, name: str) -> list[dict[str, Any]]:
+    def find_events(self, name: str) -> list[dict[str, Any]]:
         """Return the events with this name."""
         return [event for event in map(json.loads, self.lines) if event["event"] == name]
 
@@ -129,7 +129,7 @@ class ModuleHost:
     def start(self) -> None:
         """Start the module on its disk."""
         self.log = MemoryLog(self.log.files)
-        state_store = open_state_store(self.root_slot(), self.disk, self.randomness)
+        state_store = open_state_store(self.open_root_secret_storage(), self.disk, self.randomness)
         clock = self.domain.clock
         self.module = SecurityModule(
             state_store,
@@ -141,7 +141,7 @@ class ModuleHost:
         self.module.vault.permitted_level.raise_to(self.level)
         self.module.resume()
 
-    def root_slot(self) -> RootSecretStorage:
+    def open_root_secret_storage(self) -> RootSecretStorage:
         """Return the root slot with the module's root secrets."""
         return RootSecretsInFiles(self.disk, self.randomness)
 
@@ -149,13 +149,13 @@ class ModuleHost:
         """Called by the module when it cannot continue."""
         self.halted += 1
 
-    def peer(self) -> "OperatorPeer":
+    def connect_operator(self) -> "OperatorPeer":
         """Connect to the module."""
         return OperatorPeer(ModuleHandler(self.module))
 
     def call(self, request: Request) -> Response:
         """Make one call on a connection of its own."""
-        return self.peer().call(request)
+        return self.connect_operator().call(request)
 
     @property
     def member(self) -> Member:
@@ -267,7 +267,7 @@ class ModuleDomain:
         """Names of modules that are founded as recovery members."""
         self.hosts = [host(f"module-{number + 1}", self, seed) for number in range(modules)]
 
-    def found(self) -> "ModuleDomain":
+    def install_genesis(self) -> "ModuleDomain":
         """Install version 0 on every module."""
         officer = self.operators["officer"].id
         body = genesis.encode_body(
@@ -301,10 +301,10 @@ class ModuleDomain:
         role = MemberRole.RECOVERY if host.name in self.recovery else MemberRole.ACTIVE
         return msgspec.structs.replace(host.member, role=role)
 
-    def with_key(self) -> "ModuleDomain":
+    def install_domain_key(self) -> "ModuleDomain":
         """Install a domain key; found the domain first if necessary."""
         if self.founded is None:
-            self.found()
+            self.install_genesis()
         self.install(self.propose(AddDomainKey()))
         return self
 
@@ -320,7 +320,7 @@ class ModuleDomain:
         assert self.founded is not None
         return self.founded[1]
 
-    def approved(self, change: DomainChange, *signers: str) -> bytes:
+    def make_approved_request(self, change: DomainChange, *signers: str) -> bytes:
         """Return a request for this change, signed by a quorum or by the operators named."""
         expires = self.clock.now() + 3_600_000
         nonce = self.randomness.generate_bytes(16)
@@ -333,11 +333,11 @@ class ModuleDomain:
 
     def propose(self, change: DomainChange) -> bytes:
         """Return the token that the first module makes for a change."""
-        answer = self.hosts[0].call(messages.Propose(self.approved(change)))
+        answer = self.hosts[0].call(messages.Propose(self.make_approved_request(change)))
         assert isinstance(answer, messages.DomainTokenResponse), answer
         return answer.token
 
-    def promises(self, token: bytes) -> tuple[bytes, ...]:
+    def collect_install_promises(self, token: bytes) -> tuple[bytes, ...]:
         """Return every module's promise."""
         given = []
         for host in self.hosts:
@@ -350,7 +350,7 @@ class ModuleDomain:
 
     def install(self, token: bytes) -> None:
         """Install a token on every module."""
-        promises = self.promises(token)
+        promises = self.collect_install_promises(token)
         for host in self.hosts:
             answer = host.call(messages.Ingest(token, promises))
             assert isinstance(answer, messages.InstallationResponse), answer
@@ -370,7 +370,7 @@ class ModuleDomain:
         """Install a change on every module."""
         self.install(self.propose(requested))
 
-    def offers(self, dropping: bytes = b"") -> tuple[bytes, ...]:
+    def collect_proposed_sealing_keys(self, dropping: bytes = b"") -> tuple[bytes, ...]:
         """Return every module's offer for a token that drops this key, ordered as in a drop."""
         made = {}
         for host in self.hosts:
@@ -379,7 +379,7 @@ class ModuleDomain:
             made[host.module.identity.id] = answer.offer
         return tuple(offer for _, offer in sorted(made.items()))
 
-    def with_retired_key(self) -> DomainKeyId:
+    def replace_and_retire_domain_key(self) -> DomainKeyId:
         """Add a domain key, retire the previous one long enough for it to be dropped, and return it."""
         old = self.state.newest_key_id
         self.change(AddDomainKey())
@@ -387,11 +387,11 @@ class ModuleDomain:
         self.clock.time += self.state.parameters.retirement_ms
         return old
 
-    def rewrapped(self, record: KeyRecord) -> KeyRewrapResult:
+    def rewrap_record(self, record: KeyRecord) -> KeyRewrapResult:
         """Return a record as the first module rewraps it."""
-        peer = self.hosts[0].peer()
+        peer = self.hosts[0].connect_operator()
         assert isinstance(
-            peer.attach(self.session("carrier"), self.randomness.generate_bytes(16)), messages.AttachResponse
+            peer.attach(self.negotiate_session("carrier"), self.randomness.generate_bytes(16)), messages.AttachResponse
         )
         content = peer.exchange(
             peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(record.head, record.tokens),)))
@@ -400,12 +400,12 @@ class ModuleDomain:
         (outcome,) = decode_rewrap_response(content).outcomes
         return outcome
 
-    def session(self, name: str, host: int = 0) -> Session:
+    def negotiate_session(self, name: str, host: int = 0) -> Session:
         """Negotiate an operator's session on one module."""
-        peer = self.hosts[host].peer()
-        return self.session_on(peer, name)
+        peer = self.hosts[host].connect_operator()
+        return self.negotiate_session_on(peer, name)
 
-    def session_on(self, peer: OperatorPeer, name: str) -> Session:
+    def negotiate_session_on(self, peer: OperatorPeer, name: str) -> Session:
         """Negotiate a session on this connection."""
         greeting = peer.connection.greeting
         assert greeting is not None
@@ -427,8 +427,8 @@ class FrontEnd:
     def __init__(self, domain: ModuleDomain, host: int = 0, name: str = "front-end") -> None:
         self.domain = domain
         self.name = name
-        self.session = domain.session(name, host)
-        self.voucher = domain.session("voucher", host)
+        self.session = domain.negotiate_session(name, host)
+        self.voucher = domain.negotiate_session("voucher", host)
         self.records: dict[KeyId, KeyRecord] = {}
         self.peer = self.connect(host)
         derived = bytearray(32)
@@ -437,12 +437,12 @@ class FrontEnd:
 
     def connect(self, host: int, nonce: bytes = b"") -> OperatorPeer:
         """Attach the session to a module of the domain. The default nonce reports format level 1."""
-        peer = self.domain.hosts[host].peer()
+        peer = self.domain.hosts[host].connect_operator()
         answer = peer.attach(self.session, nonce or self.domain.randomness.generate_bytes(16))
         assert isinstance(answer, messages.AttachResponse), answer
         return peer
 
-    def claims(self, action: str, body: bytes, **changed: Any) -> Claims:
+    def make_claims(self, action: str, body: bytes, **changed: Any) -> Claims:
         """Return the claims of a request by the account's root user; every principal that the request names exists."""
         now = self.domain.clock.now()
         fields: dict[str, Any] = {
@@ -460,11 +460,11 @@ class FrontEnd:
         }
         return Claims(**fields | changed)
 
-    def item(
+    def make_work_item(
         self, action: str, body: bytes, *records: KeyRecord, signer: Signer | None = None, **changed: Any
     ) -> WorkItem:
         """Return an item with a valid proof, and with the signature of a client that makes one for modules."""
-        claims = self.claims(action, body, **changed)
+        claims = self.make_claims(action, body, **changed)
         signature = b"" if signer is None else signer.sign(action, claims.body, claims.issued, claims.region)
         return WorkItem(self.prover.prove(claims, signature), body, records)
 
@@ -480,7 +480,7 @@ class FrontEnd:
                 self.apply(outcome.change)
         return outcomes
 
-    def show(self, *heads: bytes) -> None:
+    def announce_written_metadata(self, *heads: bytes) -> None:
         """Notify the module of the metadata records that were written."""
         content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         assert isinstance(self.peer.exchange(self.peer.connection.seal(content)), bytes)
@@ -490,18 +490,20 @@ class FrontEnd:
         for key in change.keys:
             self.records[key.key_id] = apply_key_change(self.records.get(key.key_id, KeyRecord(b"", {}, {})), key)
 
-    def single(self, action: str, body: bytes, *records: KeyRecord, **changed: Any) -> WorkItemResult:
+    def submit_one(self, action: str, body: bytes, *records: KeyRecord, **changed: Any) -> WorkItemResult:
         """Return the outcome of one item in a frame of its own."""
-        (outcome,) = self.submit(self.item(action, body, *records, **changed))
+        (outcome,) = self.submit(self.make_work_item(action, body, *records, **changed))
         return outcome
 
-    def answer(self, action: str, members: dict[str, Any], *records: KeyRecord, **changed: Any) -> dict[str, Any]:
+    def call_successfully(
+        self, action: str, members: dict[str, Any], *records: KeyRecord, **changed: Any
+    ) -> dict[str, Any]:
         """Return the response to a request that must succeed."""
-        outcome = self.single(action, json.dumps(members).encode(), *records, **changed)
+        outcome = self.submit_one(action, json.dumps(members).encode(), *records, **changed)
         assert outcome.code == "", (outcome.code, outcome.message)
         answer: dict[str, Any] = json.loads(bytes(outcome.body))
         return answer
 
     def create(self, **members: Any) -> KeyId:
         """Create a key."""
-        return KeyId(self.answer("CreateKey", members)["KeyMetadata"]["KeyId"])
+        return KeyId(self.call_successfully("CreateKey", members)["KeyMetadata"]["KeyId"])

@@ -43,7 +43,7 @@ class SimNetwork:
         self._changed = asyncio.Event()
         """Set when a partition ends."""
 
-    def of(self, process: SimProcess) -> "SimNode":
+    def make_node(self, process: SimProcess) -> "SimNode":
         """Return the network as this process sees it."""
         return SimNode(self, process)
 
@@ -62,11 +62,11 @@ class SimNetwork:
             if {pair.client.process.name, pair.server.process.name} == {one, other}:
                 pair.cut()
 
-    def part(self, source: str, target: str) -> None:
+    def partition(self, source: str, target: str) -> None:
         """Block traffic from one host to another until ``join``. No connection breaks and no process is notified."""
         self._partitions.add((source, target))
 
-    def join(self, source: str, target: str) -> None:
+    def end_partition(self, source: str, target: str) -> None:
         """End a partition from one host to another, and deliver the messages that it held back."""
         self._partitions.discard((source, target))
         held, self._held = self._held, []
@@ -83,7 +83,7 @@ class SimNetwork:
         """Deliver a message to this end when the partition has ended."""
         self._held.append(end)
 
-    async def until_joined(self, one: str, other: str) -> None:
+    async def wait_until_reachable(self, one: str, other: str) -> None:
         """Return when messages pass between two processes or addresses, in both directions."""
         while self.is_partitioned(one, other) or self.is_partitioned(other, one):
             await self._changed.wait()
@@ -92,7 +92,7 @@ class SimNetwork:
         """Add a line to the trace."""
         self.trace.append(f"{self.loop.time():.9f} {source} {target} {kind} {length}")
 
-    def latency(self) -> float:
+    def draw_latency(self) -> float:
         """Return the delay of the next message in seconds."""
         return self.rng.uniform(*self.delay)
 
@@ -107,8 +107,8 @@ class SimNode:
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
         """Connect; like a kernel, also to a paused process. Waits while a partition is in between."""
         network = self._network
-        await network.until_joined(self._process.name, address)
-        await asyncio.sleep(network.latency())
+        await network.wait_until_reachable(self._process.name, address)
+        await asyncio.sleep(network.draw_latency())
         listener = network.listeners.get(address)
         if listener is None or frozenset((self._process.name, listener.process.name)) in network.severed:
             network.add_to_trace(self._process.name, address, "refused", 0)
@@ -126,7 +126,7 @@ class SimNode:
             raise OperatorError(f"{address} is in use", "choose another name")
         listener = _SimListener(self._network, self._process, address, accept)
         self._network.listeners[address] = listener
-        self._process.when_killed(listener.vanish)
+        self._process.add_kill_callback(listener.vanish)
         return listener
 
 
@@ -159,9 +159,9 @@ class _Connection:
         self._network = network
         client.pair = server.pair = self
         for end in (client, server):
-            end.process.when_killed(self.cut)
+            end.process.add_kill_callback(self.cut)
 
-    def other(self, end: "_Endpoint") -> "_Endpoint":
+    def get_other_end(self, end: "_Endpoint") -> "_Endpoint":
         return self.server if end is self.client else self.client
 
     def cut(self) -> None:
@@ -197,13 +197,13 @@ class _Endpoint(Channel):
         """Send a copy, unless this end is closed or the seed breaks the connection."""
         if not self._open or not self.process.alive:
             return
-        peer = self.pair.other(self)
+        peer = self.pair.get_other_end(self)
         content = bytes(message)
         self._network.add_to_trace(self.process.name, peer.process.name, self._network.describe(content), len(content))
         if self._network.rng.random() < self._network.cut_chance:
             self.pair.cut()
         else:
-            peer.arrive(content)
+            peer.enqueue(content)
 
     def close(self) -> None:
         """Close; messages that were sent before still arrive."""
@@ -211,31 +211,31 @@ class _Endpoint(Channel):
             self._open = False
             if self.pair in self._network.pairs:
                 self._network.pairs.remove(self.pair)
-                self.pair.other(self).arrive(None)
+                self.pair.get_other_end(self).enqueue(None)
             self.schedule(self._end)
 
     def lose(self) -> None:
         """Drop the messages on their way, and notify the handler that the connection ended."""
         self._inbox.clear()
-        self.arrive(None)
+        self.enqueue(None)
 
-    def arrive(self, message: bytes | None) -> None:
+    def enqueue(self, message: bytes | None) -> None:
         """Deliver a message after a delay and in order; None is the end of the connection."""
         self._inbox.append(message)
         self.schedule_delivery()
 
     def schedule_delivery(self) -> None:
         """Have a message delivered, unless a partition is in between."""
-        if self._network.is_partitioned(self.pair.other(self).process.name, self.process.name):
+        if self._network.is_partitioned(self.pair.get_other_end(self).process.name, self.process.name):
             self._network.hold(self)
             return
-        self._last_arrival = max(self._last_arrival, self._network.loop.time() + self._network.latency())
+        self._last_arrival = max(self._last_arrival, self._network.loop.time() + self._network.draw_latency())
         self.schedule(self._deliver, self._last_arrival)
 
     def schedule(self, call: Callable[[], None], when: float | None = None) -> None:
         """Call a function in this end's process: later if it is paused, never if it is dead."""
         loop = self._network.loop
-        moment = loop.time() + self._network.latency() if when is None else when
+        moment = loop.time() + self._network.draw_latency() if when is None else when
         loop.call_at(moment, call, context=self.process.context)
 
     def _deliver(self) -> None:

@@ -77,7 +77,7 @@ NotFoundErrorFactory: TypeAlias = Callable[[int, KeyReference], ServiceError]
 
 
 @contextmanager
-def refused(code: str, message: str | None = ANY_MESSAGE) -> Iterator[None]:
+def expect_service_error(code: str, message: str | None = ANY_MESSAGE) -> Iterator[None]:
     """Assert that the block raises this error, and with this message if one is given."""
     with pytest.raises(ServiceError) as caught:
         yield
@@ -100,7 +100,7 @@ class SimulatedAuthorizer:
         """The requested actions and resources, in order."""
         return [(access.action, access.resource) for access in self.asked]
 
-    def conditions(self, index: int = -1) -> Mapping[str, ConditionValue]:
+    def get_condition_values(self, index: int = -1) -> Mapping[str, ConditionValue]:
         """Return the condition values of the request and key in the last access, or an earlier one."""
         access = self.asked[index]
         return {**get_key_conditions(access.key), **access.conditions()}
@@ -203,9 +203,9 @@ class SimulatedService:
     def call(self, name: str, account: AccountId = ACCOUNT, /, **members: Any) -> Any:
         """Handle a request, with a new proof."""
         self.proofs += 1
-        return self.answer(name, MODEL[name].input(**members), self.claims(name, account))
+        return self.call_with_claims(name, MODEL[name].input(**members), self.make_claims(name, account))
 
-    def answer(self, name: str, request: Shape, claims: Claims) -> Any:
+    def call_with_claims(self, name: str, request: Shape, claims: Claims) -> Any:
         """Handle a request with these claims: look up and open records, perform the operation, apply the change."""
         operation = find_operation(name)
         claims = replace(claims, existing_principals=self._resolve_principals(operation.named_principals(request)))
@@ -264,15 +264,15 @@ class SimulatedService:
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
             case KeysPage():
-                return (), self._page_of_keys(lookup)
+                return (), self._list_key_page(lookup)
             case SearchPage():
                 return self._search_keys(lookup)
             case AliasesPage():
-                return self._page_of_aliases(lookup)
+                return self._list_alias_page(lookup)
             case lookups.RetirableGrantsPage():
-                return (), self._page_of_retirable(lookup)
+                return (), self._list_retirable_grant_page(lookup)
 
-    def claims(self, name: str, account: AccountId = ACCOUNT) -> Claims:
+    def make_claims(self, name: str, account: AccountId = ACCOUNT) -> Claims:
         """Return the claims of a request by an account's root user, with ``proofs`` as the proof's id."""
         return Claims(
             id=self.proofs.to_bytes(16, "big"),
@@ -304,7 +304,7 @@ class SimulatedService:
         """Open a record as a module does."""
         return verify_key_record(self.vault.open_metadata(record.head), record)
 
-    def key_metadata(self, key_id: KeyId) -> KeyMetadata:
+    def read_key_metadata(self, key_id: KeyId) -> KeyMetadata:
         """Return the key's current metadata record."""
         return self.open(self.records[key_id]).metadata
 
@@ -345,12 +345,12 @@ class SimulatedService:
             return self.aliases.get((reference.account, reference.region, reference.alias))
         return reference.key_id
 
-    def _page_of_keys(self, page: KeysPage) -> tuple[KeyRecord, ...]:
-        heads = {key_id: self.key_metadata(key_id) for key_id in sorted(self.records) if key_id > page.after}
+    def _list_key_page(self, page: KeysPage) -> tuple[KeyRecord, ...]:
+        heads = {key_id: self.read_key_metadata(key_id) for key_id in sorted(self.records) if key_id > page.after}
         own = [key_id for key_id, metadata in heads.items() if metadata.account == page.account]
         return tuple(KeyRecord(self.records[key_id].head, {}, {}) for key_id in own[: page.limit + 1])
 
-    def _page_of_aliases(self, page: AliasesPage) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
+    def _list_alias_page(self, page: AliasesPage) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         alias_keys = sorted(
             alias_key for alias_key in self.aliases if alias_key[0] == page.account and alias_key[2] > page.after
         )
@@ -365,13 +365,13 @@ class SimulatedService:
             for key_id in sorted(self.records)
             if key_id > page.after and page.may_contain_search_words(key_id, self.records[key_id])
         ]
-        own = [key_id for key_id in ids if self.key_metadata(key_id).account == page.account]
+        own = [key_id for key_id in ids if self.read_key_metadata(key_id).account == page.account]
         shown = own[: page.limit + 1]
         return tuple(map(AliasName, shown[page.limit :])), tuple(
             _trim_for_listing(self.records[key_id], ALIASES_ATTACHMENT, TAGS_ATTACHMENT) for key_id in shown
         )
 
-    def _page_of_retirable(self, page: lookups.RetirableGrantsPage) -> tuple[KeyRecord, ...]:
+    def _list_retirable_grant_page(self, page: lookups.RetirableGrantsPage) -> tuple[KeyRecord, ...]:
         records = (self.records[key_id] for key_id in sorted(self.records) if key_id >= page.start)
         found = [
             _trim_for_listing(one, GRANTS_ATTACHMENT)

@@ -37,14 +37,14 @@ class Person:
 
 
 @cache
-def person(name: str, *permissions: Permission) -> Person:
+def make_person(name: str, *permissions: Permission) -> Person:
     """Return the operator with this name; by default it may govern the domain."""
     key = OperatorKey.generate(SeededRandomness(0, f"person {name}"), name)
     return Person(key, Operator.from_public_key(name, key.public_key, frozenset(permissions or {Permission.GOVERN})))
 
 
 @cache
-def module(name: str) -> ModuleIdentity:
+def make_module_identity(name: str) -> ModuleIdentity:
     """Return the module with this name."""
     randomness = SeededRandomness(0, f"module {name}")
     return ModuleIdentity(
@@ -54,9 +54,9 @@ def module(name: str) -> ModuleIdentity:
     )
 
 
-def member(name: str) -> Member:
+def make_domain_member(name: str) -> Member:
     """Return the module with this name as a domain state lists it."""
-    identity = module(name)
+    identity = make_module_identity(name)
     return Member.from_public_keys(name, identity.signing.public_key, identity.sealing.public_key)
 
 
@@ -75,7 +75,7 @@ class Parties:
         body = genesis.encode_body(
             nonce=self.randomness.generate_bytes(32),
             created=FIXED_NOW_MS,
-            members=[member(name) for name in modules],
+            members=[make_domain_member(name) for name in modules],
             operators=[party.operator for party in people],
             rules=rules,
         )
@@ -88,7 +88,7 @@ class Parties:
                 ),
                 tuple(
                     genesis.sign_as_member(body, identity.id, identity.signing)
-                    for identity in sorted(map(module, modules), key=lambda party: party.id)
+                    for identity in sorted(map(make_module_identity, modules), key=lambda party: party.id)
                 ),
             )
         )
@@ -104,7 +104,7 @@ class Parties:
         other.randomness = deepcopy(self.randomness)
         return other
 
-    def request(self, change: DomainChange, **changed: object) -> bytes:
+    def make_change_request(self, change: DomainChange, **changed: object) -> bytes:
         """Return a request for a change of the newest state; ``changed`` replaces its fields."""
         fields: dict[str, object] = {
             "domain": self.state.domain,
@@ -115,32 +115,36 @@ class Parties:
         }
         return change_request.CODEC.encode(ChangeRequest(**fields | changed))  # type: ignore[arg-type]
 
-    def token(self, request: bytes, *signers: Person, by: str | None = None, now: int = FIXED_NOW_MS) -> bytes:
+    def approve_and_issue_token(
+        self, request: bytes, *signers: Person, by: str | None = None, now: int = FIXED_NOW_MS
+    ) -> bytes:
         """Return a module's token for a request signed by these operators; raises the module's refusal."""
-        return self.issued(change_request.APPROVED_REQUEST_CODEC.encode(approve_request(request, *signers)), by, now)
+        return self.issue_approved_token(
+            change_request.APPROVED_REQUEST_CODEC.encode(approve_request(request, *signers)), by, now
+        )
 
-    def issued(self, approved: bytes, by: str | None = None, now: int = FIXED_NOW_MS) -> bytes:
+    def issue_approved_token(self, approved: bytes, by: str | None = None, now: int = FIXED_NOW_MS) -> bytes:
         """Return a module's token for an approved request; raises the module's refusal."""
-        issuer = module(by or self.modules[0])
+        issuer = make_module_identity(by or self.modules[0])
         return issue_token(self.state, self.hash, approved, self.keys, issuer, self.randomness, now)
 
     def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedDomainToken:
         """Return the token, verified as a successor of the newest state."""
         return verify_next_domain_token(self.state, self.hash, token, now)
 
-    def promised(self, name: str, successor: bytes) -> bytes:
+    def make_install_promise(self, name: str, successor: bytes) -> bytes:
         """Return a module's promise for the token with this hash."""
-        identity = module(name)
+        identity = make_module_identity(name)
         signed_promise = promise.sign_promise_to_install_domain_token(
             self.state.domain, self.hash, successor, identity.id, identity.signing
         )
         return promise.PROMISE_TO_INSTALL_CODEC.encode(signed_promise)
 
-    def follow(self, token: bytes, now: int = FIXED_NOW_MS) -> None:
+    def advance_to(self, token: bytes, now: int = FIXED_NOW_MS) -> None:
         """Advance to the state in a token."""
         successor = self.verify_successor(token, now)
-        self.promises = tuple([self.promised(name, successor.hash) for name in self.modules])
-        opener = module(self.modules[0])
+        self.promises = tuple([self.make_install_promise(name, successor.hash) for name in self.modules])
+        opener = make_module_identity(self.modules[0])
         self.keys = dict(open_domain_keys(successor, opener.id, opener.sealing))
         self.state, self.hash = successor.state, successor.hash
 

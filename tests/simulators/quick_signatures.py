@@ -17,12 +17,12 @@ import pytest
 from keystead.primitives import openssh, signatures
 
 _PUBLIC_KEY_BYTES = 1952
-MLDSA65_SIZE = 3309
+MLDSA65_SIGNATURE_BYTES = 3309
 _VERIFICATION_CACHE_SIZE = 10_000
 
 
 @contextmanager
-def quick_signatures() -> Iterator[None]:
+def use_quick_signatures() -> Iterator[None]:
     """Replace ML-DSA-65 for the duration of the block, and verify each valid Ed25519 signature only once."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(signatures, "MLDSA65PrivateKey", DigestKey)
@@ -35,7 +35,7 @@ def quick_signatures() -> Iterator[None]:
 @pytest.fixture(autouse=True, scope="module")
 def with_quick_signatures() -> Iterator[None]:
     """Use fast signatures in all tests at or below a ``conftest.py`` that imports this."""
-    with quick_signatures():
+    with use_quick_signatures():
         yield
 
 
@@ -65,7 +65,7 @@ class DigestKey:
 
     def sign(self, message: bytes) -> bytes:
         """Return a digest of key and message."""
-        return shake_256(self.public + message).digest(MLDSA65_SIZE)
+        return shake_256(self.public + message).digest(MLDSA65_SIGNATURE_BYTES)
 
     def verify(self, signature: bytes, message: bytes) -> None:
         """Raise ValueError unless the signature is the digest of this key and message."""

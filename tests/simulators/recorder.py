@@ -52,7 +52,7 @@ def make_response_entry(call: Call, response: Mapping[str, Any], request_id: str
 
 def record_success(history: History, call: Call, returned: float, answer: CallResponse) -> None:
     """Record a response, and the key version and nonce of its ciphertext."""
-    history.done(call, returned, answer)
+    history.record_success(call, returned, answer)
     if answer.ciphertext:
         blob = CiphertextBlob.decode(answer.ciphertext)
         key = f"{blob.key_id}/{blob.version}".encode()
@@ -62,6 +62,6 @@ def record_success(history: History, call: Call, returned: float, answer: CallRe
 def record_error(history: History, call: Call, returned: float, code: str) -> None:
     """Record an error as a rejection, unless it leaves open whether the call took effect."""
     if code in INDETERMINATE_ERRORS:
-        history.unknown(call, code)
+        history.record_unknown_outcome(call, code)
     else:
-        history.refused(call, returned, code)
+        history.record_rejection(call, returned, code)

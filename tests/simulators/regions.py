@@ -62,7 +62,7 @@ class StoppingRepository(MemoryKeyRepository):
         self.writes.left -= 1
         await super().apply(change)
 
-    def set_back(self, key_id: KeyId, record: KeyRecord) -> None:
+    def restore_record(self, key_id: KeyId, record: KeyRecord) -> None:
         """Replace a key's record by an older one."""
         owner, _ = self._state.keys[key_id]
         self._state.keys[key_id] = owner, record
@@ -72,7 +72,7 @@ class RegionInMemory:
     """The modules and the key repository of one region."""
 
     def __init__(self, region: Region, seed: int, writes: WriteBudget) -> None:
-        self.domain = ModuleDomain(2, seed, region=region).with_key()
+        self.domain = ModuleDomain(2, seed, region=region).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.repository = StoppingRepository(writes)
         self.down = False
@@ -86,16 +86,16 @@ class RegionInMemory:
         """Execute an item."""
         return self._execute(item)
 
-    def set_back(self, key_id: KeyId, record: KeyRecord) -> None:
+    def restore_record(self, key_id: KeyId, record: KeyRecord) -> None:
         """Replace a key's record by an older one, and restart all modules, which would remember the newer one."""
-        self.repository.set_back(key_id, record)
+        self.repository.restore_record(key_id, record)
         for host in self.domain.hosts:
             host.start()
         self.front_end = FrontEnd(self.domain)
 
     def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Notify the modules of the metadata records that were written."""
-        self.front_end.show(*heads)
+        self.front_end.announce_written_metadata(*heads)
 
     def _execute(self, item: WorkItem) -> WorkItemResult:
         self._check_is_up()
@@ -122,15 +122,15 @@ class RegionInMemory:
         """Whether a key with this id exists."""
         return asyncio.run(self.repository.get_record(KeyId(key_id))) is not None
 
-    def key_metadata(self, key_id: str) -> KeyMetadata:
+    def read_key_metadata(self, key_id: str) -> KeyMetadata:
         """Return a key's stored metadata."""
-        return self.opened(key_id).metadata
+        return self.open_key(key_id).metadata
 
-    def opened(self, key_id: str) -> VerifiedKeyRecord:
+    def open_key(self, key_id: str) -> VerifiedKeyRecord:
         """Return a key as a module opens it."""
-        return asyncio.run(self.opened_now(key_id))
+        return asyncio.run(self.open_key_async(key_id))
 
-    async def opened_now(self, key_id: str) -> VerifiedKeyRecord:
+    async def open_key_async(self, key_id: str) -> VerifiedKeyRecord:
         """Return a key as a module opens it, from within an event loop."""
         record = await self.repository.get_record(KeyId(key_id))
         assert record is not None
@@ -209,7 +209,7 @@ class Regions:
             )
             for name, region in self.of.items()
         }
-        health = HealthCheck([], self.vouches, [region.repository for region in self.of.values()], clock)
+        health = HealthCheck([], self.can_authenticate, [region.repository for region in self.of.values()], clock)
         self.application = KmsApplication(
             self,
             admission,
@@ -231,7 +231,7 @@ class Regions:
         """Return a proof for the region that the request was signed for."""
         return self._make_proof(request)
 
-    async def vouches(self) -> bool:
+    async def can_authenticate(self) -> bool:
         """Return True: authentication is always available."""
         return True
 
@@ -240,7 +240,7 @@ class Regions:
         signed = headers[b"x-region"].decode()
         region = request.other_region or signed
         front_end = self.of[Region(region)].front_end
-        stated = front_end.claims(headers[b"x-amz-target"].decode().removeprefix(KMS_TARGET_PREFIX), b"")
+        stated = front_end.make_claims(headers[b"x-amz-target"].decode().removeprefix(KMS_TARGET_PREFIX), b"")
         claims = replace(
             stated,
             region=signed,
@@ -261,7 +261,7 @@ class Regions:
         """Handle a request that was signed for a region."""
         return asyncio.run(self.call_async(region, operation, **members))
 
-    def done(self, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
+    def call_successfully(self, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
         """Return the response to a request that must succeed."""
         answer = self.call(region, operation, **members)
         assert answer.status == 200, (answer, self.complaints)
@@ -273,11 +273,11 @@ class Regions:
         for region in self.of.values():
             region.front_end = FrontEnd(region.domain)
 
-    def done_as(self, principal: str, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
+    def call_successfully_as(self, principal: str, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
         """Return the response to another principal's request, which must succeed."""
         before, self.principal = self.principal, principal
         try:
-            return self.done(region, operation, **members)
+            return self.call_successfully(region, operation, **members)
         finally:
             self.principal = before
 
@@ -295,20 +295,24 @@ class Regions:
         for region in self.of.values():
             found = {key for key, _ in await region.repository.list_keys_awaiting_replication(KeyId(""), 100)}
             every = [key for key, _ in await region.repository.list_sealed_metadata(KeyId(""), 100)]
-            assert found >= {key for key in every if has_pending_replication((await region.opened_now(key)).metadata)}
+            assert found >= {
+                key for key in every if has_pending_replication((await region.open_key_async(key)).metadata)
+            }
         await self.replicator.queue_keys_with_unreplicated_changes()
 
-    def replicated(self, *replicas: Region, **members: Any) -> str:
+    def create_replicated_key(self, *replicas: Region, **members: Any) -> str:
         """Return the id of a new key in the first region with replicas in these."""
-        key: str = self.done(self.names[0], "CreateKey", MultiRegion=True, **members)["KeyMetadata"]["KeyId"]
+        key: str = self.call_successfully(self.names[0], "CreateKey", MultiRegion=True, **members)["KeyMetadata"][
+            "KeyId"
+        ]
         for replica_region in replicas:
-            self.done(self.names[0], "ReplicateKey", KeyId=key, ReplicaRegion=replica_region)
+            self.call_successfully(self.names[0], "ReplicateKey", KeyId=key, ReplicaRegion=replica_region)
             assert self.settle()
         return key
 
-    def end(self, region: Region, key: str) -> None:
+    def delete_key(self, region: Region, key: str) -> None:
         """Delete a key whose waiting period has passed, as a coordinator does."""
-        self.done(region, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
+        self.call_successfully(region, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
         self.wait(8 * 86_400_000)
         simulated = self.of[region]
         record = asyncio.run(simulated.repository.get_record(KeyId(key)))
@@ -320,9 +324,9 @@ class Regions:
         asyncio.run(simulated.repository.apply(ended.change))
         self.restart_replication()
 
-    def metadata(self, region: Region, key: str) -> dict[str, Any]:
+    def describe_key(self, region: Region, key: str) -> dict[str, Any]:
         """Return a key's metadata."""
-        content: dict[str, Any] = self.done(region, "DescribeKey", KeyId=key)["KeyMetadata"]
+        content: dict[str, Any] = self.call_successfully(region, "DescribeKey", KeyId=key)["KeyMetadata"]
         return content
 
     async def call_async(self, region: Region, operation: str, /, **members: Any) -> RegionResponse:

@@ -105,7 +105,7 @@ class SessionDomain:
         self.newest = DomainKeyId(bytes(16))
         """The domain key that operator key tokens name; the shared key stands for every one."""
 
-    def module(self, number: int, randomness: Randomness, execute: Execute = echo) -> "SessionModule":
+    def start_module(self, number: int, randomness: Randomness, execute: Execute = echo) -> "SessionModule":
         """Start a module as a new incarnation."""
         return SessionModule(self, number, randomness, execute)
 
@@ -131,7 +131,7 @@ class SessionModule:
         """Accept connections."""
         return await network.listen(address, lambda: ModuleHandler(self))
 
-    def greeting(self) -> Greeting:
+    def make_greeting(self) -> Greeting:
         """Return the greeting of a new connection."""
         return Greeting(
             module=self.member.id,
@@ -162,7 +162,7 @@ class SessionModule:
         grant = GrantedSession(session_key=key, operator_key_token=token, expires=expires)
         return SessionResponse(create_accept_message(admitted, grant, self.member.id, self.identity))
 
-    def opened(self, operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
+    def open_operator_key_token(self, operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
         """Open an operator key token."""
         stated = len(encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest))
         nonce, sealed = operator_key_token[stated : stated + NONCE_BYTES], operator_key_token[stated + NONCE_BYTES :]
@@ -178,7 +178,7 @@ class ModuleHandler(ChannelHandler):
 
     def __init__(self, module: SessionModule) -> None:
         self.module = module
-        self.connection = ModuleSideConnection(module.greeting())
+        self.connection = ModuleSideConnection(module.make_greeting())
         self.channel: Channel | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
@@ -214,7 +214,7 @@ class ModuleHandler(ChannelHandler):
         if isinstance(call.request, Negotiate):
             return self.module.negotiate(call.request, self.connection.greeting)
         if isinstance(call.request, Attach):
-            owner, key = self.module.opened(call.request.operator_key_token)
+            owner, key = self.module.open_operator_key_token(call.request.operator_key_token)
             return self.connection.attach_session(call.request, owner, key, self.module.domain.clock.now())
         raise FormatError("this module has sessions only")
 

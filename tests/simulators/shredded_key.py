@@ -27,34 +27,36 @@ class ShreddedKey:
 
     def __init__(self, domain: ModuleDomain | None = None) -> None:
         """Create the key and mark it for shredding, in a new domain or the one given."""
-        self.domain = (domain or ModuleDomain(2)).with_key()
+        self.domain = (domain or ModuleDomain(2)).install_domain_key()
         self.tokens = self.domain.tokens
         self.old = self.domain.state.newest_key_id
         self.front_end = FrontEnd(self.domain)
-        self.key: KeyId = KeyId(self.answer("CreateKey", {"Policy": POLICY, "BypassPolicyLockoutSafetyCheck": True}))
-        assert self.answer("Keystead.ShredKey", {"KeyId": self.key}, self.record) == "SHRED_PENDING"
+        self.key: KeyId = KeyId(
+            self.call_for_id_or_status("CreateKey", {"Policy": POLICY, "BypassPolicyLockoutSafetyCheck": True})
+        )
+        assert self.call_for_id_or_status("Keystead.ShredKey", {"KeyId": self.key}, self.record) == "SHRED_PENDING"
 
     @property
     def record(self) -> KeyRecord:
         """The key's stored record."""
         return self.front_end.records[self.key]
 
-    def answer(self, action: str, members: dict[str, object], *records: KeyRecord) -> str:
+    def call_for_id_or_status(self, action: str, members: dict[str, object], *records: KeyRecord) -> str:
         """Return the key ID or the shredding status from the response to a request."""
-        answer = self.front_end.answer(action, dict(members), *records)
+        answer = self.front_end.call_successfully(action, dict(members), *records)
         found: str = answer["KeyMetadata"]["KeyId"] if "KeyMetadata" in answer else answer["ShreddingStatus"]
         return found
 
     def rotate(self) -> "ShreddedKey":
         """Rotate the domain key and drop the old one, which completes the shredding."""
         self.domain.change(AddDomainKey())
-        outcome = self.domain.rewrapped(self.record)
+        outcome = self.domain.rewrap_record(self.record)
         assert outcome.left_behind
         assert outcome.change is not None
         self.front_end.records[self.key] = apply_key_change(self.record, outcome.change)
         self.domain.change(RetireDomainKey(self.old))
         self.domain.clock.time += self.domain.state.parameters.retirement_ms
-        self.domain.change(DropDomainKey(self.old, self.domain.offers(self.old), ()))
+        self.domain.change(DropDomainKey(self.old, self.domain.collect_proposed_sealing_keys(self.old), ()))
         return self
 
     def request_receipt(
@@ -63,11 +65,11 @@ class ShreddedKey:
         """Return a module's response to an operator's request for its signature; by default the officer's."""
         return request_receipt_signature(self.domain, self.record, host, by, **changed)
 
-    def receipt(self) -> bytes:
+    def collect_signed_receipt(self) -> bytes:
         """Return the receipt, signed by every member."""
         return collect_receipt(self.domain, self.record)
 
-    def states(self) -> Mapping[bytes, DomainState]:
+    def read_domain_states(self) -> Mapping[bytes, DomainState]:
         """Return the domain's states by the hashes of their tokens."""
         return verify_domain_states(self.domain.genesis, self.tokens)
 

@@ -45,7 +45,7 @@ class Signer:
         signature = self._private.sign(text, ec.ECDSA(SHA256(), deterministic_signing=True))
         return CLIENT_SIGNATURE_CODEC.encode(ClientSignature(self.public, signature, names, tuple(headers.values())))
 
-    def authorization(self, access_key_id: str, headers: dict[str, bytes], body_digest: bytes) -> bytes:
+    def make_authorization_header(self, access_key_id: str, headers: dict[str, bytes], body_digest: bytes) -> bytes:
         """Return the header with the signature over these headers."""
         signature = CLIENT_SIGNATURE_CODEC.decode(self.sign_headers(headers, body_digest))
         credential = f"{access_key_id}/{headers['x-amz-date'].decode()[:8]}/kms/aws4_request"

@@ -223,6 +223,6 @@ class SimProcess:
         for callback in self._kill_callbacks:
             callback()
 
-    def when_killed(self, callback: Callable[[], None]) -> None:
+    def add_kill_callback(self, callback: Callable[[], None]) -> None:
         """Call a function when the process is killed."""
         self._kill_callbacks.append(callback)

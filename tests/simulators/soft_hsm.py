@@ -75,22 +75,22 @@ class UnreliableHsm:
         """Accept templates of new secrets as YubiHSM 2 does."""
         (self._directory / "yubihsm").touch()
 
-    def calls(self, function: str) -> int:
+    def count_calls(self, function: str) -> int:
         """Return how often a function was called."""
         return (self._directory / "calls").read_text().split().count(function)
 
     @property
-    def generated(self) -> set[str]:
+    def generated_labels(self) -> set[str]:
         """The labels of all keys that were generated here."""
         return set((self._directory / "generated").read_text().split())
 
     @property
-    def unwrapped(self) -> set[str]:
+    def unwrapped_labels(self) -> set[str]:
         """The labels of all keys that were brought here wrapped."""
         return set((self._directory / "unwrapped").read_text().split())
 
     @property
-    def codes(self) -> list[bytes]:
+    def computed_macs(self) -> list[bytes]:
         """The authentication codes that were computed here."""
         return [bytes.fromhex(code) for code in (self._directory / "codes").read_text().split()]
 

@@ -86,9 +86,9 @@ class FidoDevice:
         reader = SshReader(request[1:])
         if request[0] != SIGN_REQUEST or reader.read_string() != self.public.to_wire():
             return FAILURE
-        return encode_ssh_string(SIGN_RESPONSE + encode_ssh_string(self.signature(reader.read_string())))
+        return encode_ssh_string(SIGN_RESPONSE + encode_ssh_string(self.make_signature(reader.read_string())))
 
-    def signature(self, message: bytes) -> bytes:
+    def make_signature(self, message: bytes) -> bytes:
         """Return the encoded signature over a message (PROTOCOL.u2f, "SSH U2F signatures")."""
         self.counter += 1
         trailer = bytes((self.flags,)) + struct.pack(">I", self.counter)

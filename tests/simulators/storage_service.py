@@ -73,7 +73,7 @@ class FakeKms:
         self.versions: dict[str, int] = {}
         """The newest version of each usable key."""
 
-    def make(self, number: int) -> str:
+    def create_key(self, number: int) -> str:
         """Make a key and return its ARN."""
         arn = key_arn(REGION, ACCOUNT, KeyId(f"{number:08d}-0123-4567-89ab-0123456789ab"))
         self.versions[arn] = 1

@@ -118,7 +118,7 @@ class SimulatedVault:
 
     def generate_wrapping_key(self, metadata: KeyMetadata, claims: KeyImportParameters) -> WrappingKey:
         """Seal a fixed private key for each spec."""
-        private_key = fixed_rsa_keys.private_key(spec=claims.spec)
+        private_key = fixed_rsa_keys.load_fixed_private_key(spec=claims.spec)
         content = bytes(import_token.encode_content(claims, private_key))
         token = self._seal(SealedContentType.IMPORT_TOKEN, content, _make_import_binding(metadata))
         return WrappingKey(private_keys.derive_public_key(claims.spec, private_key), token)
@@ -217,7 +217,7 @@ class SimulatedVault:
 
     def _generate_material(self, spec: str) -> bytes:
         if spec in private_keys.RSA_BITS:
-            return fixed_rsa_keys.private_key(spec=spec)
+            return fixed_rsa_keys.load_fixed_private_key(spec=spec)
         if spec in SECRET_KEY_BYTES_BY_SPEC:
             return self._random.randbytes(SECRET_KEY_BYTES_BY_SPEC[spec])
         with private_keys.generate(spec, self) as fresh:

@@ -21,15 +21,15 @@ def encode_base64url(content: bytes) -> str:
 
 
 @cache
-def signing_key(number: int = 1) -> rsa.RSAPrivateKey:
+def get_signing_key(number: int = 1) -> rsa.RSAPrivateKey:
     """Return one of the RSA keys that this process caches, because generating them is slow."""
     assert number
     return rsa.generate_private_key(public_exponent=65537, key_size=2048)
 
 
-def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
+def make_key_set(number: int = 1, **members: Any) -> dict[str, Any]:
     """Return the public key as a JSON Web Key Set; ``members`` adds or overrides fields of the key."""
-    numbers = signing_key(number).public_key().public_numbers()
+    numbers = get_signing_key(number).public_key().public_numbers()
     modulus, exponent = (
         encode_base64url(integer.to_bytes((integer.bit_length() + 7) // 8, "big")) for integer in (numbers.n, numbers.e)
     )
@@ -37,17 +37,17 @@ def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
     return {"keys": [key | members]}
 
 
-def signed_token(claims: Mapping[str, Any] | str, header: Mapping[str, Any] = HEADER, number: int = 1) -> str:
+def make_signed_token(claims: Mapping[str, Any] | str, header: Mapping[str, Any] = HEADER, number: int = 1) -> str:
     """Return a signed token with these claims; a string is taken to be JSON already."""
     text = claims if isinstance(claims, str) else json.dumps(claims)
     signed = f"{encode_base64url(json.dumps(header).encode())}.{encode_base64url(text.encode())}"
     digest = {"384": SHA384, "512": SHA512}.get(header["alg"][2:], SHA256)()
     is_pss = header["alg"].startswith("PS")
     scheme = padding.PSS(padding.MGF1(digest), digest.digest_size) if is_pss else padding.PKCS1v15()
-    return f"{signed}.{encode_base64url(signing_key(number).sign(signed.encode(), scheme, digest))}"
+    return f"{signed}.{encode_base64url(get_signing_key(number).sign(signed.encode(), scheme, digest))}"
 
 
-def unsigned_token(claims: Mapping[str, Any], algorithm: str = "none") -> str:
+def make_unsigned_token(claims: Mapping[str, Any], algorithm: str = "none") -> str:
     """Return a token without a signature, whose header names an algorithm."""
     return (
         f"{encode_base64url(json.dumps({**HEADER, 'alg': algorithm}).encode())}."
@@ -57,6 +57,6 @@ def unsigned_token(claims: Mapping[str, Any], algorithm: str = "none") -> str:
 
 def forge_hmac_token(claims: Mapping[str, Any]) -> str:
     """Return an algorithm confusion forgery: a token with an HMAC under the public key."""
-    signed = unsigned_token(claims, "HS256").removesuffix(".")
-    public = signing_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    signed = make_unsigned_token(claims, "HS256").removesuffix(".")
+    public = get_signing_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     return f"{signed}.{encode_base64url(hmac.digest(public, signed.encode(), sha256))}"

@@ -54,7 +54,7 @@ class Workload:
             self._create: 0.5,
         }
 
-    def steps(self) -> Script:
+    def generate_requests(self) -> Script:
         """Yield requests forever."""
         while True:
             self._count += 1

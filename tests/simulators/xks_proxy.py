@@ -78,7 +78,7 @@ class Proxy:
         prefix = PATH_PREFIX_PATTERN.match(path)
         match path[prefix.end() :].split("/") if prefix else []:
             case ["health"]:
-                return self._health()
+                return self._make_health_response()
             case ["keys", key, action]:
                 if key not in self.keys:
                     raise XksError("KeyNotFoundException")
@@ -91,7 +91,7 @@ class Proxy:
             case _:
                 raise XksError("InvalidUriPathException")
 
-    def _health(self) -> dict[str, Any]:
+    def _make_health_response(self) -> dict[str, Any]:
         managers = [{"id": str(n), "model": "none", "healthStatus": how} for n, how in enumerate(self.managers)]
         names = dict.fromkeys(("xksProxyVendor", "xksProxyModel", "ekmVendor"), "Keystead's tests")
         return {"xksProxyFleetSize": 1, "ekmFleetDetails": managers, **names}

@@ -17,7 +17,7 @@ from keystead.host.config.production import (
 )
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump
-from tests.unit.test_deploy_units import FOLDER as UNITS
+from tests.unit.test_deploy_units import UNIT_DIRECTORY as UNITS
 from tests.unit.test_deploy_units import parse
 
 ROOT = Path(__file__).parents[2]
@@ -26,9 +26,9 @@ SERVICES: dict[str, Any] = yaml.safe_load((CONTAINERS / "compose.yaml").read_tex
 KMIP_ADDITIONS: dict[str, Any] = yaml.safe_load((CONTAINERS / "compose.kmip.yaml").read_text())["services"]
 SERVICES["kmip"] = KMIP_ADDITIONS["kmip"]
 SERVICES["init"]["volumes"] += KMIP_ADDITIONS["init"]["volumes"]
-ROLES = [name for name in SERVICES if name not in {"init", "database"}]
+SERVICE_NAMES = [name for name in SERVICES if name not in {"init", "database"}]
 DATABASE = "postgresql://keystead@/keystead?host=/run/postgresql"
-MODULES = dict.fromkeys((name for name in ROLES if name.startswith("module-")), False)
+MODULES = dict.fromkeys((name for name in SERVICE_NAMES if name.startswith("module-")), False)
 CONFIGURATIONS = build_configurations(
     ProductionSettings(
         domain="ab" * 32,
@@ -43,26 +43,26 @@ CONFIGURATIONS = build_configurations(
 )
 
 
-def unit_of(role: str) -> dict[str, list[str]]:
+def read_unit_section(role: str) -> dict[str, list[str]]:
     """Return the service section of a role's systemd unit."""
     name = "module@" if role in MODULES else role
     return parse(UNITS / f"keystead-{name}.service")["Service"]
 
 
-def mounts(role: str) -> dict[str, tuple[str, bool]]:
+def get_mounts(role: str) -> dict[str, tuple[str, bool]]:
     """Return the volume at each path of a container, and whether it can be written."""
     parts = [one.split(":") for one in SERVICES[role]["volumes"]]
     return {path: (volume, not mode) for volume, path, *mode in parts}
 
 
-def test_there_is_a_container_for_each_role() -> None:
-    assert set(CONFIGURATIONS) == set(ROLES)
+def test_there_is_a_container_for_each_service() -> None:
+    assert set(CONFIGURATIONS) == set(SERVICE_NAMES)
 
 
-@pytest.mark.parametrize("role", ROLES)
-def test_a_role_has_its_user_and_groups(role: str) -> None:
+@pytest.mark.parametrize("role", SERVICE_NAMES)
+def test_a_service_has_its_user_and_groups(role: str) -> None:
     """As its unit has, without the groups of roles that are not here and of the SQLite file."""
-    service, unit, folder = SERVICES[role], unit_of(role), describe_state_directory(role)
+    service, unit, folder = SERVICES[role], read_unit_section(role), describe_state_directory(role)
     assert (
         service["user"] == f"{CONTAINER_USER_AND_GROUP_IDS[folder.user]}:{CONTAINER_USER_AND_GROUP_IDS[folder.group]}"
     )
@@ -80,10 +80,10 @@ def test_a_role_has_its_user_and_groups(role: str) -> None:
     }
 
 
-@pytest.mark.parametrize("role", ROLES)
-def test_a_role_sees_what_its_configuration_names_and_no_other_roles_files(role: str) -> None:
+@pytest.mark.parametrize("role", SERVICE_NAMES)
+def test_a_service_sees_its_configured_paths_and_no_files_of_other_services(role: str) -> None:
     text = dump(CONFIGURATIONS[role])
-    found = mounts(role)
+    found = get_mounts(role)
     named = {f"/var/lib/keystead/{name}" for name in re.findall(r'"/var/lib/keystead/([a-z0-9-]+)', text)}
     if role == "authentication":  # operators' commands read the installation record there
         assert found.pop("/var/lib/keystead") == ("installation", False)
@@ -93,8 +93,8 @@ def test_a_role_sees_what_its_configuration_names_and_no_other_roles_files(role:
     assert found.get(str(DOMAIN_DIRECTORY_OWNERSHIP.path), ("", role == "coordinator"))[1] == (role == "coordinator")
 
 
-@pytest.mark.parametrize("role", ROLES)
-def test_a_role_is_confined(role: str) -> None:
+@pytest.mark.parametrize("role", SERVICE_NAMES)
+def test_a_service_is_confined(role: str) -> None:
     """Only five roles have a network."""
     service = SERVICES[role]
     assert service["read_only"]
@@ -110,9 +110,9 @@ def test_a_role_is_confined(role: str) -> None:
 
 def test_the_first_container_fills_every_volume_of_the_others() -> None:
     """It is the only one that runs as root."""
-    filled = {volume: path for path, (volume, _) in mounts("init").items()}
-    for role in ROLES:
-        assert {volume: path for path, (volume, _) in mounts(role).items()}.items() <= filled.items()
+    filled = {volume: path for path, (volume, _) in get_mounts("init").items()}
+    for role in SERVICE_NAMES:
+        assert {volume: path for path, (volume, _) in get_mounts(role).items()}.items() <= filled.items()
     assert [name for name, service in SERVICES.items() if service.get("user") == "0:0"] == ["init"]
 
 

@@ -57,7 +57,7 @@ TEMPLATES = re.sub(
 )
 """The chart's templates, with the default IDs of users and groups."""
 MODULES = dict.fromkeys(("module-1", "module-2"), False)
-CHOICES = ProductionSettings(
+SETTINGS = ProductionSettings(
     domain="ab" * 32,
     region="us-east-1",
     modules=MODULES,
@@ -66,28 +66,28 @@ CHOICES = ProductionSettings(
     kmip=TlsServerSettings(port=5696),
     events=True,
 )
-INSTALLATION = Installation(account_id="111122223333", region=CHOICES.region, domain=CHOICES.domain)
-ARCHIVED = replace(CHOICES, audit_archives=("s3://trails/keystead",))
+INSTALLATION = Installation(account_id="111122223333", region=SETTINGS.region, domain=SETTINGS.domain)
+SETTINGS_WITH_ARCHIVE = replace(SETTINGS, audit_archives=("s3://trails/keystead",))
 CERTIFICATES = dict.fromkeys(("keystead-tls", "keystead-identity-tls", "keystead-kmip-tls"), (b"certificate", b"key"))
-ROLES = list_pod_services(tuple(MODULES), CHOICES)
+POD_SERVICES = list_pod_services(tuple(MODULES), SETTINGS)
 
 
 def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
     """A secret for each role and each link, or for all pods of a workload."""
-    for path in ("domain/genesis", *(f"{role}/{role}-file" for role in ROLES)):
+    for path in ("domain/genesis", *(f"{role}/{role}-file" for role in POD_SERVICES)):
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text(path)
-    for role in ROLES:
+    for role in POD_SERVICES:
         key = tmp_path / locate_key_of_other_host(format_host_name(role))
         key.parent.mkdir(parents=True)
         key.write_text(f"link of {role}")
     (tmp_path / "audit").mkdir()
     for name in ("operator_key", "operator_key.pub"):
         (tmp_path / "audit" / name).write_text(f"the archiver's {name}")
-    made = build_objects(tmp_path, ARCHIVED, INSTALLATION, CERTIFICATES)
+    made = build_objects(tmp_path, SETTINGS_WITH_ARCHIVE, INSTALLATION, CERTIFICATES)
     assert json.loads(json.dumps(made)) == made
     found = {(one["kind"], one["metadata"]["name"]): one for one in made["items"]}
-    for role in ROLES:
+    for role in POD_SERVICES:
         host = format_host_name(role)
         service = get_canonical_service_name(role)
         secret, file = host, f"{service}-file"
@@ -106,25 +106,25 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
         assert found["Secret", name]["data"].keys() == {"tls.crt", "tls.key"}
 
 
-def made_of(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:
+def make_kubernetes_objects(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:
     """Return the objects of a data directory that has the files of these roles."""
     (folder / "domain").mkdir(exist_ok=True)
     for role in roles:
         for path in (folder / role / "key", folder / locate_key_of_other_host(format_host_name(role))):
             path.parent.mkdir(parents=True)
             path.touch()
-    return build_objects(folder, CHOICES, INSTALLATION, {})["items"]
+    return build_objects(folder, SETTINGS, INSTALLATION, {})["items"]
 
 
 def test_a_domain_of_version_0_2_is_restored_with_one_authentication_service(tmp_path: Path) -> None:
     """It does not list the link of a second one."""
-    made = made_of(tmp_path, {*ROLES} - {"authentication-1"})
+    made = make_kubernetes_objects(tmp_path, {*POD_SERVICES} - {"authentication-1"})
     assert "authentication-1" not in json.dumps(made)
 
 
 def test_restored_data_without_the_key_of_a_pod_is_refused(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError, match="no key for the link service of keystead-identity"):
-        made_of(tmp_path, {*ROLES} - {"identity"})
+        make_kubernetes_objects(tmp_path, {*POD_SERVICES} - {"identity"})
 
 
 def test_many_documents_fit_into_the_objects(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ def test_many_documents_fit_into_the_objects(tmp_path: Path) -> None:
     (tmp_path / "domain").mkdir()
     for name in names:
         (tmp_path / "domain" / name).write_bytes(bytes(20_000))
-    maps = [one for one in made_of(tmp_path, ROLES) if "binaryData" in one]
+    maps = [one for one in make_kubernetes_objects(tmp_path, POD_SERVICES) if "binaryData" in one]
     assert [one["metadata"]["name"] for one in maps] == ["keystead-domain", "keystead-domain-2", "keystead-domain-3"]
     assert {name for one in maps for name in one["binaryData"]} == names
     assert all(sum(map(len, one["binaryData"].values())) < 2**20 for one in maps)
@@ -144,7 +144,7 @@ def test_a_pod_does_not_start_with_only_some_documents(tmp_path: Path) -> None:
     source.mkdir()
     for version in range(3):
         (source / f"token-{version:08d}").write_bytes(bytes(500_000))
-    configuration = made_of(tmp_path, ROLES)[0]["data"]
+    configuration = make_kubernetes_objects(tmp_path, POD_SERVICES)[0]["data"]
     (tmp_path / "domain-size.json").write_text(configuration["domain-size.json"])
     newest = (source / "token-00000002").rename(tmp_path / "newest")
     refused = seed(tmp_path, source, target)
@@ -155,10 +155,10 @@ def test_a_pod_does_not_start_with_only_some_documents(tmp_path: Path) -> None:
     assert seed(tmp_path, source, target).returncode == 0
 
 
-def test_every_role_reaches_the_others_through_links() -> None:
+def test_every_service_reaches_the_others_through_links() -> None:
     """What a role connects to is what its link wants from a pod whose link offers it."""
-    found = build_configurations(CHOICES)
-    links = {role: found[f"{role}.link"] for role in ROLES}
+    found = build_configurations(SETTINGS)
+    links = {role: found[f"{role}.link"] for role in POD_SERVICES}
     offered = {}
     for role, link in links.items():
         assert isinstance(link, LinkConfiguration)
@@ -176,13 +176,13 @@ def test_every_role_reaches_the_others_through_links() -> None:
 
 def test_pods_listen_on_ipv6_too(tmp_path: Path) -> None:
     assert seed(tmp_path).returncode == 0
-    configurations = [*build_configurations(CHOICES).values(), load(tmp_path / "metrics.toml", MetricsConfiguration)]
+    configurations = [*build_configurations(SETTINGS).values(), load(tmp_path / "metrics.toml", MetricsConfiguration)]
     assert {configuration.host for configuration in configurations if hasattr(configuration, "host")} - {""} == {"::"}
 
 
 def test_an_archiver_runs_beside_each_module() -> None:
     """It finds the module's socket, its own files and its key where the pod has them."""
-    found = build_configurations(ARCHIVED)
+    found = build_configurations(SETTINGS_WITH_ARCHIVE)
     archiver, module = found["audit"], found["module-2"]
     assert isinstance(archiver, AuditConfiguration)
     assert isinstance(module, ModuleConfiguration)
@@ -193,10 +193,10 @@ def test_an_archiver_runs_beside_each_module() -> None:
     authentication = found["authentication"]
     assert isinstance(authentication, AuthenticationConfiguration)
     assert authentication.audit_listen is None
-    assert "audit" not in build_configurations(CHOICES)
+    assert "audit" not in build_configurations(SETTINGS)
 
 
-def test_pods_have_the_users_of_their_roles() -> None:
+def test_pods_have_the_users_of_their_services() -> None:
     """The templates give each component the numbers that ``keystead init`` gives its files elsewhere."""
     users = {
         role: (user, group)
@@ -220,7 +220,7 @@ def test_operators_commands_find_the_domain_in_the_coordinators_pod(tmp_path: Pa
     data = tmp_path / "data"
     assert DataDirectory(data).read_installation() == INSTALLATION
     assert read_module_list(data) == ("module-1", "module-2")
-    found = build_configurations(CHOICES)["coordinator"]
+    found = build_configurations(SETTINGS)["coordinator"]
     assert isinstance(found, CoordinatorConfiguration)
     for role, expected in zip(("coordinator", *MODULES), (found.listen, *found.modules), strict=True):
         target = (data / format_socket_address(role).removeprefix("unix:")).readlink()
@@ -237,7 +237,7 @@ def test_operators_commands_find_the_database_in_an_authentication_pod(tmp_path:
 
 def seed(runtime: Path, *paths: Path | str, pod: str = "keystead-module-1") -> subprocess.CompletedProcess[str]:
     """Run the program of the init container. Each source is a folder, or the beginning of paths."""
-    for name, configuration in build_configurations(CHOICES).items():
+    for name, configuration in build_configurations(SETTINGS).items():
         (runtime / f"{name}.toml").write_text(dump(configuration))
     (runtime / "installation.toml").write_text(dump(INSTALLATION))
     written = [
@@ -288,7 +288,7 @@ def test_a_pod_serves_the_metrics_of_its_processes(tmp_path: Path) -> None:
     assert named == {format_monitoring_address("module-2"), format_monitoring_address("link")}
 
 
-def test_the_archiver_has_a_folder_of_its_own_on_the_volume(tmp_path: Path) -> None:
+def test_the_archiver_has_its_own_directory_on_the_volume(tmp_path: Path) -> None:
     """Only it mounts that folder, which is made with its key."""
     source, target = tmp_path / "source", tmp_path / "module-1" / "archiver"
     for folder in (source, target.parent):
@@ -299,7 +299,7 @@ def test_the_archiver_has_a_folder_of_its_own_on_the_volume(tmp_path: Path) -> N
     assert (tmp_path / "audit").is_dir()
 
 
-def test_the_archiver_reads_its_folder_as_another_user(tmp_path: Path) -> None:
+def test_the_archiver_reads_its_directory_as_another_user(tmp_path: Path) -> None:
     """It shares the volume's group with the module, also where version 0.2 made the folder for the module's user."""
     source, target = tmp_path / "source", tmp_path / "module-1" / "archiver"
     for folder in (source, target.parent):
@@ -321,7 +321,7 @@ def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
         f"{CONTAINER_USER_AND_GROUP_IDS[folder.group]}\n" in container
     )
     mounted = dict(re.findall(r"{name: sockets, mountPath: ([^,}]+)(?:, subPath: ([^,}]+))?}", container))
-    found = build_configurations(ARCHIVED)
+    found = build_configurations(SETTINGS_WITH_ARCHIVE)
     module, archiver = found["module-1"], found["audit"]
     assert isinstance(module, ModuleConfiguration)
     assert isinstance(archiver, AuditConfiguration)
@@ -334,7 +334,7 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     (container,) = re.findall(r"- name: fetcher\n      image.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('fetcher').user]}\n" in container
     mounted = re.findall(r"{name: ([\w-]+), mountPath: ([^,}]+)", container)
-    found = build_configurations(replace(CHOICES, issuer_hosts=("login.example.com",)))
+    found = build_configurations(replace(SETTINGS, issuer_hosts=("login.example.com",)))
     fetcher, authentication = found["fetcher"], found["authentication"]
     assert isinstance(fetcher, FetcherConfiguration)
     assert isinstance(authentication, AuthenticationConfiguration)
@@ -351,7 +351,7 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
 def test_the_fetcher_gets_the_authorities_and_tokens_of_the_chart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    original = build_configurations(replace(CHOICES, issuer_hosts=("login.example",)))["fetcher"]
+    original = build_configurations(replace(SETTINGS, issuer_hosts=("login.example",)))["fetcher"]
     (tmp_path / "fetcher.toml").write_text(dump(original))
     (tmp_path / "ca.crt").write_text("the cluster's")
     directory = tmp_path / "configured"
@@ -381,7 +381,7 @@ def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
     """It sees the module's trail, its own files and its own socket, which the link offers to front ends."""
     (container,) = re.findall(r"- name: events\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('events').user]}\n" in container
-    found = build_configurations(CHOICES)
+    found = build_configurations(SETTINGS)
     module, reader, front_end = found["module-1"], found["events"], found["cryptography"]
     assert isinstance(module, ModuleConfiguration)
     assert isinstance(reader, EventsConfiguration)
@@ -399,7 +399,7 @@ def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
     assert [(path / "events").stat().st_mode & 0o777 for path in (tmp_path, target)] == [0o770, 0o770]
 
 
-def test_an_empty_volume_without_its_secret_is_told(tmp_path: Path) -> None:
+def test_an_empty_volume_without_its_secret_is_reported(tmp_path: Path) -> None:
     """A module must not start with new keys, under a name that the domain knows."""
     for name in ("source", "module-1"):
         (tmp_path / name).mkdir()

@@ -37,11 +37,11 @@ from keystead.host.config.toml_io import load
 from keystead.services.key_stores.proxy import MAX_CONCURRENT_REQUESTS_PER_HOST
 
 ROOT = Path(__file__).parents[2]
-FOLDER = ROOT / "deploy" / "systemd"
-SERVER = FOLDER / "keystead-database-server.service"
+UNIT_DIRECTORY = ROOT / "deploy" / "systemd"
+SERVER = UNIT_DIRECTORY / "keystead-database-server.service"
 """It runs Patroni and PostgreSQL, and no role."""
-SERVICES = sorted(set(FOLDER.glob("*.service")) - {SERVER})
-SAMPLES = sorted((FOLDER / "configuration").glob("*.toml"))
+SERVICES = sorted(set(UNIT_DIRECTORY.glob("*.service")) - {SERVER})
+SAMPLES = sorted((UNIT_DIRECTORY / "configuration").glob("*.toml"))
 KINDS: dict[str, type[msgspec.Struct]] = {
     "module": ModuleConfiguration,
     "device": DeviceConfiguration,
@@ -59,12 +59,12 @@ KINDS: dict[str, type[msgspec.Struct]] = {
     "database": DatabaseConfiguration,
     "metrics": MetricsConfiguration,
 }
-ONLINE = [
-    FOLDER / f"keystead-{role}.service"
+UNITS_WITH_NETWORK = [
+    UNIT_DIRECTORY / f"keystead-{role}.service"
     for role in ("cryptography", "storage", "identity", "fetcher", "keystores", "audit", "link", "metrics", "device@")
-] + [FOLDER / "keystead-database.service", FOLDER / "keystead-kmip.service"]
-OFFLINE = [path for path in SERVICES if path not in ONLINE]
-WITH_CLIENTS = ("cryptography", "storage")
+] + [UNIT_DIRECTORY / "keystead-database.service", UNIT_DIRECTORY / "keystead-kmip.service"]
+UNITS_WITHOUT_NETWORK = [path for path in SERVICES if path not in UNITS_WITH_NETWORK]
+CLIENT_FACING_SERVICES = ("cryptography", "storage")
 """Roles that serve clients over the network."""
 Unit = dict[str, dict[str, list[str]]]
 
@@ -123,20 +123,20 @@ def parse(path: Path) -> Unit:
     return {name: dict(entries) for name, entries in unit.items()}
 
 
-def role_of(path: Path) -> str:
+def get_service_name(path: Path) -> str:
     """Return the role that the unit's name promises."""
     return path.stem.removeprefix("keystead-").removesuffix("@")
 
 
-def test_every_role_of_a_host_has_a_unit() -> None:
+def test_every_service_of_a_host_has_a_unit() -> None:
     """They are all there."""
-    assert {role_of(path) for path in SERVICES} == set(KINDS)
+    assert {get_service_name(path) for path in SERVICES} == set(KINDS)
 
 
-@pytest.mark.parametrize("path", SERVICES, ids=role_of)
-def test_a_unit_starts_its_role(path: Path) -> None:
+@pytest.mark.parametrize("path", SERVICES, ids=get_service_name)
+def test_a_unit_starts_its_service(path: Path) -> None:
     """A unit runs the role of its name, with that role's configuration, and nothing around it."""
-    role = role_of(path)
+    role = get_service_name(path)
     name = f"{role}-%i" if "@" in path.name else role
     command = f"/opt/keystead/bin/keystead serve {role} --config /etc/keystead/{name}.toml"
     service = parse(path)["Service"]
@@ -145,16 +145,18 @@ def test_a_unit_starts_its_role(path: Path) -> None:
     assert service["StateDirectory"] == [f"keystead/{name}"]
 
 
-@pytest.mark.parametrize("path", SERVICES, ids=role_of)
+@pytest.mark.parametrize("path", SERVICES, ids=get_service_name)
 def test_a_unit_is_hardened(path: Path) -> None:
     """Each hardening entry stands in each unit, once and with the one value."""
     service = parse(path)["Service"]
     assert {key: service.get(key) for key in HARDENING} == HARDENING
-    capabilities = ["CAP_NET_BIND_SERVICE" if role_of(path) in {*WITH_CLIENTS, "identity"} else ""]  # for port 443
+    capabilities = [
+        "CAP_NET_BIND_SERVICE" if get_service_name(path) in {*CLIENT_FACING_SERVICES, "identity"} else ""
+    ]  # for port 443
     assert service["AmbientCapabilities"] == service["CapabilityBoundingSet"] == capabilities
 
 
-def test_the_server_of_the_database_is_hardened_like_a_role() -> None:
+def test_the_database_server_is_hardened_like_a_service() -> None:
     """But Patroni reads the statistics of the host in /proc, and PostgreSQL has no secrets to keep out of swap."""
     service = parse(SERVER)["Service"]
     differing = {key for key, value in HARDENING.items() if service.get(key) != value}
@@ -169,16 +171,16 @@ def test_the_server_of_the_database_is_hardened_like_a_role() -> None:
     assert (service["User"], service["CapabilityBoundingSet"]) == (["keystead-database"], [""])
 
 
-@pytest.mark.parametrize("path", OFFLINE, ids=role_of)
-def test_only_who_must_has_a_network(path: Path) -> None:
+@pytest.mark.parametrize("path", UNITS_WITHOUT_NETWORK, ids=get_service_name)
+def test_only_services_that_need_a_network_have_one(path: Path) -> None:
     """All others have Unix sockets in an empty network namespace."""
     service = parse(path)["Service"]
     assert service["PrivateNetwork"] == ["yes"]
     assert service["RestrictAddressFamilies"] == ["AF_UNIX"]
 
 
-@pytest.mark.parametrize("path", ONLINE, ids=role_of)
-def test_who_has_a_network_has_internet_sockets_and_no_more(path: Path) -> None:
+@pytest.mark.parametrize("path", UNITS_WITH_NETWORK, ids=get_service_name)
+def test_services_with_a_network_get_only_internet_sockets_in_addition(path: Path) -> None:
     """Clients, proxies and other hosts are reached by TCP; there is no raw, packet or netlink socket."""
     service = parse(path)["Service"]
     assert service["RestrictAddressFamilies"] == ["AF_UNIX AF_INET AF_INET6"]
@@ -186,22 +188,22 @@ def test_who_has_a_network_has_internet_sockets_and_no_more(path: Path) -> None:
 
 def test_metrics_stay_on_their_host() -> None:
     """The kernel drops packets of the exporter from and to other hosts."""
-    service = parse(FOLDER / "keystead-metrics.service")["Service"]
+    service = parse(UNIT_DIRECTORY / "keystead-metrics.service")["Service"]
     assert (service["IPAddressDeny"], service["IPAddressAllow"]) == (["any"], ["localhost"])
 
 
-def test_no_two_roles_share_a_user() -> None:
+def test_no_two_services_share_a_user() -> None:
     """Each role has a user of its own, and it is never root."""
     users = [user for path in SERVICES for user in parse(path)["Service"]["User"]]
-    assert sorted(users) == sorted(f"keystead-{role_of(path)}" for path in SERVICES)
+    assert sorted(users) == sorted(f"keystead-{get_service_name(path)}" for path in SERVICES)
 
 
-def test_what_is_written_outside_of_a_role_s_own_folder() -> None:
+def test_only_the_expected_services_write_outside_their_own_directory() -> None:
     """The public documents of the domain and the sealed records of the repository have two writers each.
 
     The threat model names those who are as powerful as the repository, and who only reads it.
     """
-    writable = {role_of(path): parse(path)["Service"].get("ReadWritePaths") for path in SERVICES}
+    writable = {get_service_name(path): parse(path)["Service"].get("ReadWritePaths") for path in SERVICES}
     assert {role: paths for role, paths in writable.items() if paths} == {
         "coordinator": ["/var/lib/keystead/domain /var/lib/keystead/repository"],
         "cryptography": ["/var/lib/keystead/repository"],
@@ -223,24 +225,32 @@ def test_the_threat_model_says_who_writes_the_repository() -> None:
         service = parse(path)["Service"]
         if "keystead-to-repository" in " ".join(service.get("SupplementaryGroups", [])):
             writes = "/var/lib/keystead/repository" in " ".join(service.get("ReadWritePaths", []))
-            found[role_of(path)] = "reads and writes" if writes else "reads"
+            found[get_service_name(path)] = "reads and writes" if writes else "reads"
     assert found == stated
 
 
-def test_the_groups_let_in_exactly_who_may_connect() -> None:
+def test_the_groups_admit_exactly_the_services_that_may_connect() -> None:
     """A socket's group has as members its owner and the roles that have business with it."""
     members: dict[str, set[str]] = defaultdict(set)
     for path in SERVICES:
         service = parse(path)["Service"]
         for group in service["Group"] + " ".join(service.get("SupplementaryGroups", [])).split():
-            members[group].add(role_of(path))
+            members[group].add(get_service_name(path))
     assert members == {
-        "keystead-to-module": {"module", "coordinator", "authentication", *WITH_CLIENTS, "kmip", "link", "metrics"},
+        "keystead-to-module": {
+            "module",
+            "coordinator",
+            "authentication",
+            *CLIENT_FACING_SERVICES,
+            "kmip",
+            "link",
+            "metrics",
+        },
         "keystead-to-device": {"device", "module"},
         "keystead-to-coordinator": {"coordinator", "link", "metrics"},
         "keystead-to-authentication": {
             "authentication",
-            *WITH_CLIENTS,
+            *CLIENT_FACING_SERVICES,
             "identity",
             "kmip",
             "keystores",
@@ -256,7 +266,7 @@ def test_the_groups_let_in_exactly_who_may_connect() -> None:
             "link",
             "coordinator",
             "authentication",
-            *WITH_CLIENTS,
+            *CLIENT_FACING_SERVICES,
             "identity",
             "kmip",
             "metrics",
@@ -275,7 +285,7 @@ def test_the_groups_let_in_exactly_who_may_connect() -> None:
 
 def test_every_user_and_group_is_declared() -> None:
     """The sysusers file makes each user and group that a unit names, as system users without a shell."""
-    lines = (FOLDER / "keystead.sysusers.conf").read_text(encoding="ascii").splitlines()
+    lines = (UNIT_DIRECTORY / "keystead.sysusers.conf").read_text(encoding="ascii").splitlines()
     entries = [line.split(maxsplit=3) for line in lines if line and not line.startswith("#")]
     declared = {name for _kind, name, *_rest in entries}
     services = [parse(path)["Service"] for path in SERVICES]
@@ -285,16 +295,16 @@ def test_every_user_and_group_is_declared() -> None:
     assert all(identity == "-" for _kind, _name, identity, *_rest in entries)
 
 
-def sample(path: Path) -> tuple[str, dict[str, Any]]:
+def load_sample(path: Path) -> tuple[str, dict[str, Any]]:
     """Return the role that a sample configuration is for, with all that the role would read in it."""
     role = path.stem.partition("-")[0]
     return role, msgspec.structs.asdict(load(path, KINDS[role]))
 
 
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda path: path.stem)
-def test_a_sample_configuration_stays_where_its_unit_lets_it(path: Path) -> None:
+def test_a_sample_configuration_uses_only_paths_that_its_unit_allows(path: Path) -> None:
     """It can be read by its role, and names files of its own state folder and of those that are shared alone."""
-    role, fields = sample(path)
+    role, fields = load_sample(path)
     own = f"/var/lib/keystead/{path.stem}"
     shared = {"domain_directory": "/var/lib/keystead/domain", "repository": "/var/lib/keystead/repository"}
     for name in ("directory", "operator_key", "signing_key", "pin", "domain_directory", "repository"):
@@ -304,7 +314,7 @@ def test_a_sample_configuration_stays_where_its_unit_lets_it(path: Path) -> None
     if "listen" in fields:
         assert fields["listen"] == f"unix:/run/keystead/{path.stem}/socket"
     assert fields["group_may_connect"] is True
-    unit = FOLDER / f"keystead-{re.sub('-[0-9]$', '@', path.stem)}.service"
+    unit = UNIT_DIRECTORY / f"keystead-{re.sub('-[0-9]$', '@', path.stem)}.service"
     (runtime,) = parse(unit)["Service"]["RuntimeDirectory"]
     assert fields["monitoring"] == f"unix:/run/{runtime.replace('%i', path.stem[-1])}/monitoring"
     assert fields.get("strict", True) is True, role
@@ -326,18 +336,22 @@ def test_init_writes_what_the_samples_show() -> None:
 def test_init_gives_files_to_the_users_of_the_units() -> None:
     """Otherwise systemd would change the owner of everything, and the group of the domain's documents is shared."""
     for path in SERVICES:
-        folder = describe_state_directory(role_of(path) if "@" not in path.name else f"{role_of(path)}-1")
+        folder = describe_state_directory(
+            get_service_name(path) if "@" not in path.name else f"{get_service_name(path)}-1"
+        )
         service = parse(path)["Service"]
         group = "keystead-to-link" if folder.user == "keystead-database" else folder.group  # only the link connects
         assert ([folder.user], [group]) == (service["User"], service["Group"])
-    tmpfiles = [line.split() for line in (FOLDER / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"]
+    tmpfiles = [
+        line.split() for line in (UNIT_DIRECTORY / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"
+    ]
     for folder in (DOMAIN_DIRECTORY_OWNERSHIP, REPOSITORY_DIRECTORY_OWNERSHIP):
         assert ["d", str(folder.path), f"0{folder.mode:o}", folder.user, folder.group, "-"] in tmpfiles
 
 
 def test_systemd_understands_the_units(tmp_path: Path) -> None:
     """It has no complaint about any line. The program stands for one that is not installed here."""
-    for path in [*SERVICES, SERVER, FOLDER / "keystead.target"]:
+    for path in [*SERVICES, SERVER, UNIT_DIRECTORY / "keystead.target"]:
         text = path.read_text().replace("/opt/keystead/bin/keystead", "/bin/true")
         (tmp_path / path.name).write_text(text)
     command = ["systemd-analyze", "verify", "--man=no", *sorted(map(str, tmp_path.iterdir()))]
@@ -346,10 +360,10 @@ def test_systemd_understands_the_units(tmp_path: Path) -> None:
     assert (complaints, verified.returncode) == ([], 0)
 
 
-def test_every_address_in_a_sample_configuration_is_listened_at() -> None:
+def test_every_address_in_a_sample_configuration_has_a_listener() -> None:
     """Who is to be connected to listens there; there is a configuration for each unit that the target starts."""
-    roles, configurations = zip(*map(sample, SAMPLES), strict=True)
-    assert set(roles) == {role_of(path) for path in SERVICES}
+    roles, configurations = zip(*map(load_sample, SAMPLES), strict=True)
+    assert set(roles) == {get_service_name(path) for path in SERVICES}
     listening = {fields["listen"] for fields in configurations if "listen" in fields}
     for fields in configurations:
         addresses = [*fields.get("modules", ()), *filter(None, [fields.get("authentication")])]
@@ -359,7 +373,7 @@ def test_every_address_in_a_sample_configuration_is_listened_at() -> None:
 
 def test_the_exporter_reads_every_process() -> None:
     """But for those that not every host has."""
-    roles, configurations = zip(*map(sample, SAMPLES), strict=True)
+    roles, configurations = zip(*map(load_sample, SAMPLES), strict=True)
     addresses = {fields["monitoring"] for fields in configurations}
     (exporter,) = [fields for role, fields in zip(roles, configurations, strict=True) if role == "metrics"]
     rare = ("archiver", "events", "storage", "identity", "kmip", "fetcher", "keystores", "device-1", "database")
@@ -369,7 +383,7 @@ def test_the_exporter_reads_every_process() -> None:
 
 def test_the_target_starts_every_unit() -> None:
     """Starting the target starts each role; every role stops with it."""
-    wanted = " ".join(parse(FOLDER / "keystead.target")["Unit"]["Wants"]).split()
+    wanted = " ".join(parse(UNIT_DIRECTORY / "keystead.target")["Unit"]["Wants"]).split()
     assert {re.sub(r"@[0-9]+", "@", name) for name in wanted} == {path.name for path in (*SERVICES, SERVER)}
     for path in (*SERVICES, SERVER):
         unit = parse(path)
@@ -378,5 +392,5 @@ def test_the_target_starts_every_unit() -> None:
 
 def test_the_key_store_service_may_have_its_threads() -> None:
     """Of many hosts of proxies, each under load: one thread too many, and no key store is served."""
-    (most,) = parse(FOLDER / "keystead-keystores.service")["Service"]["TasksMax"]
+    (most,) = parse(UNIT_DIRECTORY / "keystead-keystores.service")["Service"]["TasksMax"]
     assert int(most) >= 16 * MAX_CONCURRENT_REQUESTS_PER_HOST

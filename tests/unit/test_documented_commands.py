@@ -14,22 +14,22 @@ from keystead.cli.app import build_cli
 from keystead.host.endpoint import format_identity_service_enrollment_hint
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
-PAGES = [ROOT / "README.md", *sorted(path for folder in FOLDERS for path in folder.glob("*.md"))]
+DIRECTORIES = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
+PAGES = [ROOT / "README.md", *sorted(path for folder in DIRECTORIES for path in folder.glob("*.md"))]
 PROGRAM = build_cli()
-TYPED = re.compile(r"^(?: {4,}|\$ )(?:runuser .* -- |\S*/)?keystead ((?!= )(?:.*\\\n)*.+)$", re.MULTILINE)
-SUBSTITUTED = re.compile(r"\$\([^)]*\)")
-ENDS = frozenset({"&&", "|", ";", "&", ">", "2>&1", "<", "#", "...", "||"})
+COMMAND_PATTERN = re.compile(r"^(?: {4,}|\$ )(?:runuser .* -- |\S*/)?keystead ((?!= )(?:.*\\\n)*.+)$", re.MULTILINE)
+SUBSTITUTION_PATTERN = re.compile(r"\$\([^)]*\)")
+COMMAND_TERMINATORS = frozenset({"&&", "|", ";", "&", ">", "2>&1", "<", "#", "...", "||"})
 
 
-def commands(page: Path) -> Iterator[list[str]]:
+def extract_commands(page: Path) -> Iterator[list[str]]:
     """Yield the arguments of each command on a page, up to what only the shell sees."""
-    for found in TYPED.finditer(page.read_text()):
-        words = shlex.split(SUBSTITUTED.sub("X", found[1].replace("\\\n", " ")))
-        yield words[: next((place for place, word in enumerate(words) if word in ENDS), len(words))]
+    for found in COMMAND_PATTERN.finditer(page.read_text()):
+        words = shlex.split(SUBSTITUTION_PATTERN.sub("X", found[1].replace("\\\n", " ")))
+        yield words[: next((place for place, word in enumerate(words) if word in COMMAND_TERMINATORS), len(words))]
 
 
-def problem(arguments: list[str]) -> str:
+def find_usage_error(arguments: list[str]) -> str:
     """Return why the program would not take these arguments; nothing is run."""
     command, context = PROGRAM, None
     try:
@@ -48,9 +48,9 @@ def problem(arguments: list[str]) -> str:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_what_people_are_to_type_is_understood(page: Path) -> None:
+def test_every_documented_command_parses(page: Path) -> None:
     """An option that was renamed, or an argument that is missing, fails here."""
-    assert {shlex.join(one): told for one in commands(page) if (told := problem(one))} == {}
+    assert {shlex.join(one): told for one in extract_commands(page) if (told := find_usage_error(one))} == {}
 
 
 @pytest.mark.parametrize(
@@ -61,13 +61,13 @@ def test_what_people_are_to_type_is_understood(page: Path) -> None:
         re.findall("keystead [^;]*", format_identity_service_enrollment_hint(Path("data")))[0],
     ],
 )
-def test_a_printed_command_has_its_data_directory_where_that_is_understood(printed: str) -> None:
+def test_a_printed_command_has_its_data_directory_option_in_a_valid_position(printed: str) -> None:
     assert "--data data" in printed
-    assert not problem(shlex.split(printed)[1:])
+    assert not find_usage_error(shlex.split(printed)[1:])
 
 
 def test_a_wrong_command_is_noticed() -> None:
     """Whether its name, an option or the number of arguments is wrong."""
-    assert not problem(["host", "invite", "invitation.json"])
+    assert not find_usage_error(["host", "invite", "invitation.json"])
     for wrong in ("host invitation", "host invite i.json --adress a", "host invite", "domain request remove-host"):
-        assert problem(wrong.split())
+        assert find_usage_error(wrong.split())

@@ -14,48 +14,52 @@ from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_
 from tools.render_reference import PAGES
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/vectors")
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))])
+DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/vectors")
+DOCUMENTS = sorted([*ROOT.glob("*.md"), *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md"))])
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
-OUTSIDE = ("https://", "mailto:")
+EXTERNAL_LINK_PREFIXES = ("https://", "mailto:")
 
 
-def unfenced(text: str) -> str:
+def strip_fenced_code(text: str) -> str:
     """Return the text without fenced code, where neither brackets are links nor hashes are headings."""
     return re.sub(r"^```.*?^```", "", text, flags=re.MULTILINE | re.DOTALL)
 
 
-def without_code(text: str) -> str:
+def strip_code(text: str) -> str:
     """Return the text without any code."""
-    return re.sub(r"`[^`]*`", "", re.sub(r"^    .*$", "", unfenced(text), flags=re.MULTILINE))
+    return re.sub(r"`[^`]*`", "", re.sub(r"^    .*$", "", strip_fenced_code(text), flags=re.MULTILINE))
 
 
-def leads_somewhere(document: Path, target: str) -> bool:
+def is_valid_link(document: Path, target: str) -> bool:
     """Whether a relative link names a file or folder of the repository, and a heading that is there if it names one."""
     name, _, heading = target.partition("#")
     path = document.parent / name if name else document
     if not path.exists() or not heading:
         return path.exists()
-    headings = re.findall(r"^#+ (.+)$", unfenced(path.read_text()), re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)$", strip_fenced_code(path.read_text()), re.MULTILINE)
     return heading in {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in headings}
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_links_lead_somewhere(document: Path) -> None:
+def test_no_link_is_broken(document: Path) -> None:
     """Each link of a document that does not leave the repository leads to something."""
-    targets = [target for target in LINK.findall(without_code(document.read_text())) if not target.startswith(OUTSIDE)]
-    assert [target for target in targets if not leads_somewhere(document, target)] == []
+    targets = [
+        target
+        for target in LINK.findall(strip_code(document.read_text()))
+        if not target.startswith(EXTERNAL_LINK_PREFIXES)
+    ]
+    assert [target for target in targets if not is_valid_link(document, target)] == []
 
 
 @pytest.mark.parametrize("target", ["nowhere.md", "README.md#nowhere", "#nowhere"])
 def test_a_broken_link_is_found(target: str) -> None:
     """Whether the file is missing, or the heading."""
-    assert not leads_somewhere(ROOT / "README.md", target)
+    assert not is_valid_link(ROOT / "README.md", target)
 
 
 @pytest.mark.parametrize("folder", ["adr", "explanation", "how-to", "reference"])
-def test_an_index_lists_each_page_of_its_folder_once(folder: str) -> None:
+def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
     """In the folder's README, by topic."""
     index = ROOT / "docs" / folder / "README.md"
     pages = [page.name for page in index.parent.glob("*.md") if page != index]
@@ -63,12 +67,12 @@ def test_an_index_lists_each_page_of_its_folder_once(folder: str) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)
-def test_reference_pages_are_what_the_program_says(page: Path) -> None:
+def test_generated_reference_pages_are_current(page: Path) -> None:
     """Rendering the page again gives the very file."""
     assert page.read_text() == PAGES[page]()
 
 
-def test_the_work_to_get_at_a_key_is_stated() -> None:
+def test_every_security_strength_is_documented() -> None:
     """In bits, for every way that the page on strengths lists and for every spec of a key; none is below 112."""
     page = (ROOT / "docs" / "reference" / "security-strengths.md").read_text()
     ways, specs = [
@@ -80,7 +84,7 @@ def test_the_work_to_get_at_a_key_is_stated() -> None:
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda path: path.stem)
-def test_decision_records_have_their_form(record: Path) -> None:
+def test_decision_records_follow_the_template(record: Path) -> None:
     """A record has its number, its status, and the four parts that the first record describes."""
     text = record.read_text()
     assert text.startswith(f"# {record.name[:4]}: ")
@@ -113,7 +117,7 @@ def test_the_threat_model_numbers_each_entry_once(letter: str, form: str) -> Non
         ("CONTRIBUTING.md", "How to add"),
     ],
 )
-def test_the_way_through_the_code_exists(document, title):
+def test_the_paths_in_the_code_walkthroughs_exist(document, title):
     """Each folder or file that these sections name for a stage, a job or a step is there."""
     section = (ROOT / document).read_text().partition(f"## {title}")[2].partition("\n## ")[0]
     named = re.findall(r"`([a-z_]+(?:/[a-z_]+)*(?:\.py)?)`", section)
@@ -122,13 +126,13 @@ def test_the_way_through_the_code_exists(document, title):
     assert [name for name in named if not any((root / name).exists() for root in roots)] == []
 
 
-def test_the_architecture_leads_from_each_role_to_its_code():
+def test_the_architecture_page_names_the_code_of_each_service():
     """Since operators know some services by other names."""
     section = (ROOT / "ARCHITECTURE.md").read_text().partition("\n## Source tree")[2].partition("\n## ")[0]
     assert sorted(re.findall(r"^\| `serve (\w+)` \|", section, re.MULTILINE)) == sorted(ServiceName)
 
 
-def test_the_threat_model_says_who_states_condition_keys() -> None:
+def test_the_threat_model_names_the_source_of_condition_keys() -> None:
     """Those in proofs, those that a storage service adds, and those that follow from the caller whom a proof names."""
     section = (ROOT / "docs" / "threat-model.md").read_text().partition("## Sources of condition keys")[2]
     cells = re.findall(r"^\| (`[^|]+) \|", section.partition("\n## ")[0], re.MULTILINE)

@@ -2,18 +2,18 @@
 
 import pytest
 
-from tests.effort import fresh_seed
+from tests.effort import use_random_seed
 
 
-def test_a_failure_names_the_seed_that_tells_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_names_the_seed_that_reproduces_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """No run has the seed of another, unless it is given that seed."""
     monkeypatch.delenv("KEYSTEAD_SEED", raising=False)
-    with pytest.raises(AssertionError) as failure, fresh_seed() as seed:
+    with pytest.raises(AssertionError) as failure, use_random_seed() as seed:
         raise AssertionError
     (note,) = failure.value.__notes__
     assert note == f"run it again with KEYSTEAD_SEED={seed}"
-    with fresh_seed() as other:
+    with use_random_seed() as other:
         assert other != seed
     monkeypatch.setenv("KEYSTEAD_SEED", str(seed))
-    with fresh_seed() as again:
+    with use_random_seed() as again:
         assert again == seed

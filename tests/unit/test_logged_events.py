@@ -9,11 +9,11 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
 FILES = [path for folder in ("bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")]
-LOGGING = {"log", "log_throttled", "info", "warning", "error", "_report", "_report_failure", "report"}
-WITH_REASON = {"_create_logger_for_reload_errors", "create_throttled_logger"}
+LOGGING_FUNCTIONS = {"log", "log_throttled", "info", "warning", "error", "_report", "_report_failure", "report"}
+REASON_LOGGER_FACTORIES = {"_create_logger_for_reload_errors", "create_throttled_logger"}
 """Functions that return one which logs this event with a reason."""
 LEVELS = {"info", "warning", "error"}
-COMPUTED = {
+COMPUTED_EVENTS = {
     "key_maintenance.py": ({"keys_ended", "keys_rotated"}, {"key ended", "material removed"}),
     "escrow.py": ({"root secret kept", "root secret not kept"},),
     "archiver.py": ({"trail_not_archived", "events_not_delivered", "part_not_removed"},),
@@ -21,17 +21,17 @@ COMPUTED = {
 """Events whose name the program chooses while it runs, by file."""
 
 
-def calls() -> Iterator[tuple[str, str, set[str], bool]]:
+def find_logging_calls() -> Iterator[tuple[str, str, set[str], bool]]:
     """Yield file, event and fields of each call that logs, and whether these are all fields."""
     for path in FILES:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.ClassDef):
-                yield from notices(path, node)
+                yield from find_notification_events(path, node)
             elif isinstance(node, ast.Call):
-                yield from call(path, node)
+                yield from parse_logging_call(path, node)
 
 
-def call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, set[str], bool]]:
+def parse_logging_call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, set[str], bool]]:
     """Yield what a call logs, if it does. The event is empty if it is computed."""
     function, arguments = node.func, node.args
     if getattr(function, "id", "") == "partial":
@@ -41,15 +41,20 @@ def call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, set[str], bool]
     events = [word for word in words if word not in LEVELS and re.fullmatch("[a-z][a-z_ ]*", word)]
     fields = {word.arg for word in node.keywords if word.arg}
     is_wrapper = path.parent.name in {"bootstrap", "runtime"}  # the functions in WITH_REASON
-    if name in WITH_REASON and events:
+    if name in REASON_LOGGER_FACTORIES and events:
         yield path.name, events[0], {"reason"}, True
-    elif name in LOGGING and events:
+    elif name in LOGGING_FUNCTIONS and events:
         yield path.name, events[0], fields - {"level"}, all(word.arg for word in node.keywords)
-    elif name in LOGGING and fields and not is_wrapper and getattr(arguments[-1], "id", "") in {"event", "what"}:
+    elif (
+        name in LOGGING_FUNCTIONS
+        and fields
+        and not is_wrapper
+        and getattr(arguments[-1], "id", "") in {"event", "what"}
+    ):
         yield path.name, "", fields, True
 
 
-def notices(path: Path, node: ast.ClassDef) -> Iterator[tuple[str, str, set[str], bool]]:
+def find_notification_events(path: Path, node: ast.ClassDef) -> Iterator[tuple[str, str, set[str], bool]]:
     """Yield the events that are a class of their own."""
     fields = {
         ast.unparse(one.target): ast.unparse(one.annotation) for one in node.body if isinstance(one, ast.AnnAssign)
@@ -58,7 +63,7 @@ def notices(path: Path, node: ast.ClassDef) -> Iterator[tuple[str, str, set[str]
         yield path.name, event, set(fields), True
 
 
-def documented() -> dict[str, set[str]]:
+def read_documented_events() -> dict[str, set[str]]:
     """Return the fields of each event on the page."""
     found = {}
     page = (ROOT / "docs" / "reference" / "logs.md").read_text().partition("## Several services")[2]
@@ -73,13 +78,15 @@ def test_the_page_has_each_event_with_its_fields() -> None:
     """Neither more nor less, unless fields depend on the host."""
     logged: dict[str, list[set[str]]] = defaultdict(list)
     open_ended = set()
-    for _, event, fields, is_complete in calls():
+    for _, event, fields, is_complete in find_logging_calls():
         logged[event].append(fields)
         if not is_complete:
             open_ended.add(event)
     del logged[""]
-    page = documented()
-    assert page.keys() - logged.keys() == {event for parts in COMPUTED.values() for part in parts for event in part}
+    page = read_documented_events()
+    assert page.keys() - logged.keys() == {
+        event for parts in COMPUTED_EVENTS.values() for part in parts for event in part
+    }
     assert logged.keys() - page.keys() == set(), "describe these events in docs/reference/logs.md"
     for event, variants in logged.items():
         if event not in open_ended:
@@ -88,10 +95,12 @@ def test_the_page_has_each_event_with_its_fields() -> None:
 
 def test_events_with_a_computed_name_are_known() -> None:
     """Where the test above cannot see the name, the list says which ones there are, and with which fields."""
-    computed = [(file, fields) for file, event, fields, _ in calls() if not event]
-    assert sorted(file for file, _ in computed) == sorted(file for file, parts in COMPUTED.items() for _ in parts)
-    page = documented()
-    for file, parts in COMPUTED.items():
+    computed = [(file, fields) for file, event, fields, _ in find_logging_calls() if not event]
+    assert sorted(file for file, _ in computed) == sorted(
+        file for file, parts in COMPUTED_EVENTS.items() for _ in parts
+    )
+    page = read_documented_events()
+    for file, parts in COMPUTED_EVENTS.items():
         for events in parts:
             for event in events:
                 assert page[event] in [fields for found, fields in computed if found == file], event

@@ -6,7 +6,7 @@ from tests.mistakes import MISTAKES, SOURCE
 
 
 @pytest.mark.parametrize("name", MISTAKES)
-def test_a_mistake_can_be_made(name: str) -> None:
+def test_each_deliberate_mistake_still_applies_to_the_source(name: str) -> None:
     mistake = MISTAKES[name]
-    compile(mistake.made(), mistake.file, "exec")
+    compile(mistake.apply_to_source(), mistake.file, "exec")
     assert (SOURCE.parent / "tests" / mistake.tests).is_file()

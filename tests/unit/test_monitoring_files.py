@@ -15,22 +15,22 @@ QUERIES = [
     *re.findall(r"expr: (?:\|\n((?: {10}.*\n)+)|(.+))", RULES),
     *((target["expr"], "") for panel in DASHBOARD["panels"] for target in panel.get("targets", ())),
 ]
-SCRAPED = {"instance", "process", "le"}
+IMPLICIT_LABELS = {"instance", "process", "le"}
 """Labels that Prometheus, the exporter and histograms add."""
 
 
-def names(query: str) -> tuple[set[str], set[str]]:
+def extract_metrics_and_labels(query: str) -> tuple[set[str], set[str]]:
     """Return the metrics and the labels in a query."""
     metrics = set(re.findall(r"\b(?:keystead|process)_\w+", query))
     chosen = re.findall(r"(\w+)(?:=~|!=|!~|=)\"", query)
     grouped = [label.strip() for group in re.findall(r"by \(([^)]*)\)", query) for label in group.split(",")]
-    return metrics, {*chosen, *grouped} - SCRAPED
+    return metrics, {*chosen, *grouped} - IMPLICIT_LABELS
 
 
 @pytest.mark.parametrize("query", ["".join(parts).strip() for parts in QUERIES])
-def test_a_query_finds_what_it_asks_for(query: str) -> None:
+def test_a_query_uses_only_existing_metrics_and_labels(query: str) -> None:
     """A metric that is renamed leaves no panel empty, and no alert silent."""
-    metrics, labels = names(query)
+    metrics, labels = extract_metrics_and_labels(query)
     found = [METRICS[re.sub("_(bucket|sum|count)$", "", name)] for name in metrics]
     assert found
     for metric in found:

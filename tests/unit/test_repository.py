@@ -27,14 +27,14 @@ REGISTRY_HOSTS = [
         ("anaconda", "org"),
     )
 ]
-BUILD_FOLDERS = [f"/{name}/" for name in ("work", "root", "home")]
-TRACE = re.compile(
-    rf"(?:{'|'.join(map(re.escape, REGISTRY_HOSTS))})|(?<![\w.{{}}%*-])(?:{'|'.join(map(re.escape, BUILD_FOLDERS))})",
+BUILD_DIRECTORIES = [f"/{name}/" for name in ("work", "root", "home")]
+BUILD_ENVIRONMENT_PATTERN = re.compile(
+    rf"(?:{'|'.join(map(re.escape, REGISTRY_HOSTS))})|(?<![\w.{{}}%*-])(?:{'|'.join(map(re.escape, BUILD_DIRECTORIES))})",
     re.IGNORECASE,
 )
 
 
-def files_of_the_repository(scratch: Path) -> list[Path]:
+def list_repository_files(scratch: Path) -> list[Path]:
     """Return each file that is tracked or would be: all but the ignored ones, also where there is no history."""
     git = shutil.which("git")
     assert git is not None, "git knows which files are ignored: install git"
@@ -87,28 +87,31 @@ def test_lock_files_agree() -> None:
 
 
 @pytest.mark.parametrize(
-    "trace", [f"see https://{REGISTRY_HOSTS[0]}/simple", f"open {BUILD_FOLDERS[0]}main", BUILD_FOLDERS[2]]
+    "trace", [f"see https://{REGISTRY_HOSTS[0]}/simple", f"open {BUILD_DIRECTORIES[0]}main", BUILD_DIRECTORIES[2]]
 )
-def test_a_trace_is_found(trace: str) -> None:
+def test_a_registry_host_or_build_path_is_detected(trace: str) -> None:
     """The search finds what it is for."""
-    assert TRACE.search(trace)
+    assert BUILD_ENVIRONMENT_PATTERN.search(trace)
 
 
 @pytest.mark.parametrize("text", ["deploy/home/readme", "GET /v1/roots/", "frame/work/item"])
-def test_an_innocent_path_is_no_trace(text: str) -> None:
+def test_a_harmless_path_is_not_flagged(text: str) -> None:
     """A folder of the repository may have any name."""
-    assert TRACE.search(text) is None
+    assert BUILD_ENVIRONMENT_PATTERN.search(text) is None
 
 
 def test_no_file_names_a_registry_or_a_build_machine(tmp_path: Path) -> None:
     """Nothing in the repository points to a package registry or to a folder of somebody's machine."""
-    files = files_of_the_repository(tmp_path)
+    files = list_repository_files(tmp_path)
     assert Path(__file__) in files
-    traces = {path.relative_to(ROOT): TRACE.search(path.read_bytes().decode("utf-8", "replace")) for path in files}
+    traces = {
+        path.relative_to(ROOT): BUILD_ENVIRONMENT_PATTERN.search(path.read_bytes().decode("utf-8", "replace"))
+        for path in files
+    }
     assert {path: found[0] for path, found in traces.items() if found} == {}
 
 
-def test_every_error_is_raised_once() -> None:
+def test_no_shared_exception_instance_is_raised() -> None:
     """One that is shared remembers each place where it was raised, with all that was there, for ever."""
     raised = re.compile(r"raise _?[A-Z][A-Z_]+\b")
     assert [path for path in (ROOT / "src").rglob("*.py") if raised.search(path.read_text())] == []

@@ -8,7 +8,7 @@ import keystead
 from keystead.bootstrap.supervisor.children import KEYSTEAD_COMMAND
 
 
-def test_roles_run_no_code_from_the_data_directory(tmp_path):
+def test_services_run_no_code_from_the_data_directory(tmp_path):
     (tmp_path / "keystead.py").write_text("open('ran', 'w').close()")
     subprocess.run([*KEYSTEAD_COMMAND, "--version"], cwd=tmp_path, check=True, capture_output=True)
     assert not (tmp_path / "ran").exists()

@@ -36,5 +36,5 @@ def test_the_envelope_decrypts_to_the_plaintext() -> None:
     """With the environment's key."""
     key = load_der_private_key(bytes.fromhex(VECTORS["private_key"]), None)
     assert isinstance(key, RSAPrivateKey)
-    opened = Platform(environment=key).decrypted(bytes.fromhex(VECTORS["enveloped"]))
+    opened = Platform(environment=key).decrypt_envelope(bytes.fromhex(VECTORS["enveloped"]))
     assert opened == bytes.fromhex(VECTORS["plaintext"])

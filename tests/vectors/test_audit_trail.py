@@ -9,9 +9,9 @@ import pytest
 from keystead.core.audit.reading import TrailReader
 from keystead.errors import Refusal
 
-FOLDER = Path(__file__).parents[2] / "spec" / "vectors"
+VECTOR_DIRECTORY = Path(__file__).parents[2] / "spec" / "vectors"
 VECTORS: dict[str, dict[str, Any]] = {
-    name: json.loads((FOLDER / f"{name}.json").read_text()) for name in ("audit-trail", "identity-trail")
+    name: json.loads((VECTOR_DIRECTORY / f"{name}.json").read_text()) for name in ("audit-trail", "identity-trail")
 }
 VECTORS["version 2"] = VECTORS["audit-trail"]["version 2"]
 

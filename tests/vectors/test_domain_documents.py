@@ -17,30 +17,30 @@ from keystead.services.security_module.membership.tokens import open_domain_keys
 from keystead.services.security_module.state.store import ModuleIdentity
 
 Vector = dict[str, Any]
-FOLDER = Path(__file__).parents[2] / "spec" / "vectors"
-REQUESTS: Vector = json.loads((FOLDER / "change-request.json").read_text())
-TOKENS: Vector = json.loads((FOLDER / "domain-token.json").read_text())
-GENESES: Vector = json.loads((FOLDER / "genesis.json").read_text())
+VECTOR_DIRECTORY = Path(__file__).parents[2] / "spec" / "vectors"
+REQUESTS: Vector = json.loads((VECTOR_DIRECTORY / "change-request.json").read_text())
+TOKENS: Vector = json.loads((VECTOR_DIRECTORY / "domain-token.json").read_text())
+GENESES: Vector = json.loads((VECTOR_DIRECTORY / "genesis.json").read_text())
 
 
-def name_of(vector: Vector) -> str:
+def get_vector_name(vector: Vector) -> str:
     """Return the name of a vector."""
     name: str = vector["name"]
     return name
 
 
-@pytest.mark.parametrize("vector", GENESES["vectors"], ids=name_of)
+@pytest.mark.parametrize("vector", GENESES["vectors"], ids=get_vector_name)
 def test_each_genesis_has_its_outcome(vector: Vector) -> None:
     """A genesis signed by all operators and members is accepted, any other refused with the vector's error."""
     outcome = "ok"
     try:
-        genesis.verify_genesis(edited(GENESES["genesis"], vector))
+        genesis.verify_genesis(build_document(GENESES["genesis"], vector))
     except Refusal as refusal:
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]
 
 
-@pytest.mark.parametrize("vector", REQUESTS["vectors"], ids=name_of)
+@pytest.mark.parametrize("vector", REQUESTS["vectors"], ids=get_vector_name)
 def test_each_change_request_has_its_outcome(vector: Vector) -> None:
     """A request signed by a quorum for this state is approved, any other refused."""
     body = bytes.fromhex(REQUESTS["genesis_body"])
@@ -54,15 +54,15 @@ def test_each_change_request_has_its_outcome(vector: Vector) -> None:
     assert outcome == vector["outcome"]
 
 
-@pytest.mark.parametrize("vector", TOKENS["vectors"], ids=name_of)
+@pytest.mark.parametrize("vector", TOKENS["vectors"], ids=get_vector_name)
 def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
     """A member finds the domain keys in its package; any other token or recipient is refused."""
-    token = edited(TOKENS["token"], vector)
+    token = build_document(TOKENS["token"], vector)
     outcome = "ok"
     try:
         state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
         successor = succession.verify_next_domain_token(state, state.domain, token, TOKENS["now"])
-        recipient = module(vector["recipient"])
+        recipient = make_module(vector["recipient"])
         opened = open_domain_keys(successor, recipient.id, recipient.sealing)
         assert {key.hex(): secret.view.hex() for key, secret in opened.items()} == TOKENS["domain_keys"]
     except Refusal as refusal:
@@ -78,7 +78,7 @@ def test_the_promises_of_the_vectors_suffice() -> None:
     require_promises_to_install_domain_token(state, state.domain, successor, promises)
 
 
-def edited(base: str, vector: Vector) -> bytes:
+def build_document(base: str, vector: Vector) -> bytes:
     """Return the document of a vector."""
     document = bytes.fromhex(base)
     for position, taken, put in vector["edits"]:
@@ -86,7 +86,7 @@ def edited(base: str, vector: Vector) -> bytes:
     return document
 
 
-def module(name: str) -> ModuleIdentity:
+def make_module(name: str) -> ModuleIdentity:
     """Return a module of the vectors, with its private keys."""
     secrets = TOKENS["modules"][name]
     return ModuleIdentity(

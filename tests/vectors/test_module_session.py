@@ -20,16 +20,16 @@ VECTORS: list[dict[str, Any]] = json.loads(
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["name"])
 def test_each_vector_has_its_outcome(vector: dict[str, Any]) -> None:
     """A hello is accepted or the last frame opens; otherwise the error is the vector's."""
-    assert outcome(vector) == vector["outcome"]
+    assert compute_outcome(vector) == vector["outcome"]
 
 
-def outcome(vector: dict[str, Any]) -> str:
+def compute_outcome(vector: dict[str, Any]) -> str:
     """Return ``ok`` or the name of the error."""
     try:
         if "hello" in vector:
             _admit(vector)
         else:
-            assert _last_content(vector) == bytes.fromhex(vector["content"] or "")
+            assert _open_last_frame(vector) == bytes.fromhex(vector["content"] or "")
     except Refusal as refusal:
         return type(refusal).__name__
     return "ok"
@@ -48,7 +48,7 @@ def _admit(vector: dict[str, Any]) -> None:
     verify_hello(bytes.fromhex(vector["hello"]), greeting, operators, vector["now"])
 
 
-def _last_content(vector: dict[str, Any]) -> bytearray:
+def _open_last_frame(vector: dict[str, Any]) -> bytearray:
     route = ConnectionIdentity(
         module=ModuleId(bytes.fromhex(vector["module"])),
         incarnation=bytes.fromhex(vector["incarnation"]),

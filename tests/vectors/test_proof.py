@@ -19,10 +19,10 @@ VECTORS: list[dict[str, Any]] = json.loads(
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["name"])
 def test_each_vector_has_its_outcome(vector: dict[str, Any]) -> None:
     """The verifier accepts it, or refuses it with the vector's error."""
-    assert outcome(vector) == vector["outcome"]
+    assert compute_outcome(vector) == vector["outcome"]
 
 
-def outcome(vector: dict[str, Any]) -> str:
+def compute_outcome(vector: dict[str, Any]) -> str:
     """Return ``ok`` or the name of the error."""
     try:
         verify_proof(

@@ -32,7 +32,7 @@ CURVES: dict[str, ec.EllipticCurve] = {
     "ECC_SECG_P256K1": ec.SECP256K1(),
 }
 SIZES = {"ECC_NIST_P256": 32, "ECC_NIST_P384": 48, "ECC_NIST_P521": 66, "ECC_SECG_P256K1": 32}
-RAW_PUBLIC: dict[str, Any] = {
+RAW_PUBLIC_KEY_TYPES: dict[str, Any] = {
     "ML_DSA_44": mldsa.MLDSA44PublicKey,
     "ML_DSA_65": mldsa.MLDSA65PublicKey,
     "ML_DSA_87": mldsa.MLDSA87PublicKey,
@@ -43,7 +43,7 @@ RAW_PUBLIC: dict[str, Any] = {
 Vector = dict[str, str]
 
 
-def vectors(file: str) -> Iterator[tuple[str, Vector]]:
+def read_nist_vectors(file: str) -> Iterator[tuple[str, Vector]]:
     """Yield the vectors in a file of NIST's format, each with its section.
 
     A vector has lines ``name = value``, and ends at an empty line or a repeated name. Values that a section states
@@ -69,24 +69,24 @@ def vectors(file: str) -> Iterator[tuple[str, Vector]]:
         yield section, shared | vector
 
 
-def octets(vector: Mapping[str, str], *names: str) -> tuple[bytes, ...]:
+def decode_hex_members(vector: Mapping[str, str], *names: str) -> tuple[bytes, ...]:
     """Return hexadecimal members as bytes."""
     return tuple(bytes.fromhex(vector[name]) for name in names)
 
 
-def spki(key: Any) -> bytes:
+def encode_spki(key: Any) -> bytes:
     """Return a public key as SubjectPublicKeyInfo."""
     return bytes(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
 
 
-def point(spec: str, x: str, y: str) -> bytes:
+def encode_point_as_spki(spec: str, x: str, y: str) -> bytes:
     """Return a point as SubjectPublicKeyInfo, on the curve or not."""
-    some = spki(ec.generate_private_key(CURVES[spec]).public_key())
+    some = encode_spki(ec.generate_private_key(CURVES[spec]).public_key())
     size = SIZES[spec]
     return some[: -2 * size] + int(x, 16).to_bytes(size, "big") + int(y, 16).to_bytes(size, "big")
 
 
-def holds(public: bytes, algorithm: str, message_type: str, message: bytes, signature: bytes) -> bool:
+def is_signature_valid(public: bytes, algorithm: str, message_type: str, message: bytes, signature: bytes) -> bool:
     """Whether the signature verifies."""
     try:
         public_keys.verify(public, algorithm, message_type, message, signature)
@@ -99,8 +99,8 @@ def holds(public: bytes, algorithm: str, message_type: str, message: bytes, sign
 def test_hmac(size: int) -> None:
     """RFC 4231."""
     tried = 0
-    for _, vector in vectors(f"HMAC/rfc-4231-sha{size}.txt"):
-        key, message, mac = octets(vector, "Key", "Msg", "MD")
+    for _, vector in read_nist_vectors(f"HMAC/rfc-4231-sha{size}.txt"):
+        key, message, mac = decode_hex_members(vector, "Key", "Msg", "MD")
         assert compute_hmac(key, f"HMAC_SHA_{size}", message) == mac
         tried += 1
     assert tried == 6
@@ -118,16 +118,16 @@ def test_hmac(size: int) -> None:
 def test_ecdsa(file: str, section: str, spec: str, size: int, verdicts: dict[bool, int]) -> None:
     """Valid signatures, and ones with a changed message, key or half."""
     tried = Counter[bool]()
-    for found, vector in vectors(f"asymmetric/ECDSA/{file}"):
+    for found, vector in read_nist_vectors(f"asymmetric/ECDSA/{file}"):
         if found != section:
             continue
         valid = vector.get("Result", "P").startswith("P")
         signature = encode_dss_signature(int(vector["R"], 16), int(vector["S"], 16))
-        (message,) = octets(vector, "Msg")
-        public = point(spec, vector["Qx"], vector["Qy"])
-        assert holds(public, f"ECDSA_SHA_{size}", "RAW", message, signature) is valid, vector
+        (message,) = decode_hex_members(vector, "Msg")
+        public = encode_point_as_spki(spec, vector["Qx"], vector["Qy"])
+        assert is_signature_valid(public, f"ECDSA_SHA_{size}", "RAW", message, signature) is valid, vector
         digest = hashlib.new(f"sha{size}", message).digest()
-        assert holds(public, f"ECDSA_SHA_{size}", "DIGEST", digest, signature) is valid, vector
+        assert is_signature_valid(public, f"ECDSA_SHA_{size}", "DIGEST", digest, signature) is valid, vector
         tried[valid] += 1
     assert tried == verdicts
 
@@ -140,13 +140,13 @@ def test_rsa_signatures(padding: str, valid: int) -> None:
     """
     name = {"15": "RSASSA_PKCS1_V1_5_SHA", "PSS": "RSASSA_PSS_SHA"}[padding]
     tried = Counter[bool]()
-    for section, vector in vectors(f"asymmetric/RSA/FIPS_186-2/SigVer{padding}_186-3.rsp"):
+    for section, vector in read_nist_vectors(f"asymmetric/RSA/FIPS_186-2/SigVer{padding}_186-3.rsp"):
         size = vector["SHAAlg"].removeprefix("SHA")
         if section not in {"[mod = 2048]", "[mod = 3072]", "[mod = 4096]"} or size not in {"256", "384", "512"}:
             continue
-        public = spki(rsa.RSAPublicNumbers(int(vector["e"], 16), int(vector["n"], 16)).public_key())
-        message, signature = octets(vector, "Msg", "S")
-        verified = holds(public, f"{name}_{size}", "RAW", message, signature)
+        public = encode_spki(rsa.RSAPublicNumbers(int(vector["e"], 16), int(vector["n"], 16)).public_key())
+        message, signature = decode_hex_members(vector, "Msg", "S")
+        verified = is_signature_valid(public, f"{name}_{size}", "RAW", message, signature)
         assert verified is (vector["Result"].startswith("P") and padding == "15"), vector
         tried[verified] += 1
     assert tried == Counter({True: valid, False: 162 - valid})
@@ -170,9 +170,9 @@ def test_oaep(file: str, algorithm: str, count: int) -> None:
             found[name] += line.replace(" ", "")
             continue
         if name == "Encryption" and len(found["Modulus"]) == 2048 // 4:
-            message, sealed = octets(found, "Message", "Encryption")
+            message, sealed = decode_hex_members(found, "Message", "Encryption")
             names = ("Prime 1", "Prime 2", "Exponent", "Prime exponent 1", "Prime exponent 2", "Coefficient")
-            key = rsa_key(*(found[name] for name in (*names, "Public exponent", "Modulus")))
+            key = make_rsa_key(*(found[name] for name in (*names, "Public exponent", "Modulus")))
             assert key.decrypt(algorithm, sealed) == message
             tried += 1
         name = line.strip("# :")
@@ -181,7 +181,7 @@ def test_oaep(file: str, algorithm: str, count: int) -> None:
 
 
 @cache
-def rsa_key(*numbers: str) -> PrivateKey:
+def make_rsa_key(*numbers: str) -> PrivateKey:
     """Return the key with these numbers, in the order of the library's constructor."""
     *private, exponent, modulus = (int(number, 16) for number in numbers)
     key = rsa.RSAPrivateNumbers(*private, rsa.RSAPublicNumbers(exponent, modulus)).private_key()
@@ -191,10 +191,10 @@ def rsa_key(*numbers: str) -> PrivateKey:
 def test_aes_gcm() -> None:
     """Valid ciphertexts decrypt and forged ones do not."""
     tried = Counter[bool]()
-    for section, vector in vectors("ciphers/AES/GCM/gcmDecrypt256.rsp"):
+    for section, vector in read_nist_vectors("ciphers/AES/GCM/gcmDecrypt256.rsp"):
         if "[IVlen = 96]" not in section or "[Taglen = 128]" not in section:
             continue
-        key, nonce, sealed, tag, aad = octets(vector, "Key", "IV", "CT", "Tag", "AAD")
+        key, nonce, sealed, tag, aad = decode_hex_members(vector, "Key", "IV", "CT", "Tag", "AAD")
         if "FAIL" in vector:
             with pytest.raises(InvalidTag):
                 AESGCM(key).decrypt(nonce, sealed + tag, aad)
@@ -212,13 +212,15 @@ def test_aes_gcm() -> None:
 def test_ecdh(section: str, spec: str) -> None:
     """Right and wrong secrets, and points that are not on the curve."""
     tried = Counter[str]()
-    for found, vector in vectors("asymmetric/ECDH/KASValidityTest_ECCStaticUnified_NOKC_ZZOnly_init.fax"):
+    for found, vector in read_nist_vectors("asymmetric/ECDH/KASValidityTest_ECCStaticUnified_NOKC_ZZOnly_init.fax"):
         if found != section:
             continue
         scalar, secret = (int(vector[name], 16).to_bytes(SIZES[spec], "big") for name in ("dsIUT", "Z"))
         right = vector["Result"].startswith("P")
         try:
-            agreed = PrivateKey(spec, scalar).derive_shared_secret(point(spec, vector["QsCAVSx"], vector["QsCAVSy"]))
+            agreed = PrivateKey(spec, scalar).derive_shared_secret(
+                encode_point_as_spki(spec, vector["QsCAVSx"], vector["QsCAVSy"])
+            )
         except FormatError:
             assert not right
             assert "Z" not in vector["Result"]
@@ -240,36 +242,40 @@ def test_ed25519() -> None:
         seed, signature = secret[:32], signed[:64]
         assert private_keys.derive_public_key(spec, seed)[-32:] == public
         assert PrivateKey(spec, seed).sign(algorithm, "RAW", message) == signature
-        told = spki(RAW_PUBLIC[spec].from_public_bytes(public))
-        assert holds(told, algorithm, "RAW", message, signature)
-        assert not holds(told, algorithm, "RAW", message + b"x", signature)
+        told = encode_spki(RAW_PUBLIC_KEY_TYPES[spec].from_public_bytes(public))
+        assert is_signature_valid(told, algorithm, "RAW", message, signature)
+        assert not is_signature_valid(told, algorithm, "RAW", message + b"x", signature)
 
 
 @pytest.mark.parametrize("size", [44, 65, 87])
 def test_ml_dsa(size: int) -> None:
     """The public key derives from the seed, and the signature with a context equals that of its representative."""
     spec, algorithm = f"ML_DSA_{size}", "ML_DSA_SHAKE_256"
-    _, vector = next(vectors(f"asymmetric/MLDSA/kat_MLDSA_{size}_det_pure.rsp"))
-    seed, public, context, message, signed = octets(vector, "xi", "pk", "ctx", "msg", "sm")
+    _, vector = next(read_nist_vectors(f"asymmetric/MLDSA/kat_MLDSA_{size}_det_pure.rsp"))
+    seed, public, context, message, signed = decode_hex_members(vector, "xi", "pk", "ctx", "msg", "sm")
     signature = signed.removesuffix(message)
-    told = spki(RAW_PUBLIC[spec].from_public_bytes(public))
+    told = encode_spki(RAW_PUBLIC_KEY_TYPES[spec].from_public_bytes(public))
     assert private_keys.derive_public_key(spec, seed) == told
     digest = hashlib.shake_256(public).digest(64)
     mu = hashlib.shake_256(digest + b"\x00" + bytes((len(context),)) + context + message).digest(64)
-    assert holds(told, algorithm, "EXTERNAL_MU", mu, signature)
-    assert not holds(told, algorithm, "RAW", message, signature), "RAW has an empty context"
-    assert holds(told, algorithm, "EXTERNAL_MU", mu, PrivateKey(spec, seed).sign(algorithm, "EXTERNAL_MU", mu))
+    assert is_signature_valid(told, algorithm, "EXTERNAL_MU", mu, signature)
+    assert not is_signature_valid(told, algorithm, "RAW", message, signature), "RAW has an empty context"
+    assert is_signature_valid(
+        told, algorithm, "EXTERNAL_MU", mu, PrivateKey(spec, seed).sign(algorithm, "EXTERNAL_MU", mu)
+    )
 
 
 @pytest.mark.parametrize("size", [768, 1024])
 def test_ml_kem(size: int) -> None:
     """The public key derives from the seed, and the secret from the encapsulation."""
     spec = f"ML_KEM_{size}"
-    _, vector = next(vectors(f"asymmetric/MLKEM/kat_MLKEM_{size}.rsp"))
-    first, second, public, encapsulation, secret, bad, implied = octets(
+    _, vector = next(read_nist_vectors(f"asymmetric/MLKEM/kat_MLKEM_{size}.rsp"))
+    first, second, public, encapsulation, secret, bad, implied = decode_hex_members(
         vector, "d", "z", "pk", "ct", "ss", "ct_n", "ss_n"
     )
-    assert private_keys.derive_public_key(spec, first + second) == spki(RAW_PUBLIC[spec].from_public_bytes(public))
+    assert private_keys.derive_public_key(spec, first + second) == encode_spki(
+        RAW_PUBLIC_KEY_TYPES[spec].from_public_bytes(public)
+    )
     assert PrivateKey(spec, first + second).decapsulate(encapsulation) == secret
     assert PrivateKey(spec, first + second).decapsulate(bad) == implied
 
@@ -277,13 +283,13 @@ def test_ml_kem(size: int) -> None:
 def test_one_block_of_hkdf_expand_is_the_counter_mode_of_sp_800_108() -> None:
     """``primitives.derivation`` relies on it."""
     tried = 0
-    for section, vector in vectors("KDF/nist-800-108-KBKDF-CTR.txt"):
+    for section, vector in read_nist_vectors("KDF/nist-800-108-KBKDF-CTR.txt"):
         if (
             section != "[PRF=HMAC_SHA512][CTRLOCATION=AFTER_FIXED][RLEN=8_BITS]"
             or int(vector["L"]) > SHA512.digest_size * 8
         ):
             continue
-        key, fixed, output = octets(vector, "KI", "FixedInputData", "KO")
+        key, fixed, output = decode_hex_members(vector, "KI", "FixedInputData", "KO")
         assert HKDFExpand(SHA512(), len(output), fixed).derive(key) == output
         tried += 1
     assert tried > 10

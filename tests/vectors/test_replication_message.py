@@ -16,10 +16,10 @@ from keystead.primitives.secret import Secret
 from tests.simulators.shredded_key import verify_domain_states
 
 VECTORS: dict[str, Any] = json.loads((Path(__file__).parents[2] / "spec/vectors/replication-message.json").read_text())
-HERE = RegionAddress(VECTORS["region"], bytes.fromhex(VECTORS["domain"]))
+LOCAL_REGION = RegionAddress(VECTORS["region"], bytes.fromhex(VECTORS["domain"]))
 
 
-def sender() -> DomainState:
+def load_sender_domain() -> DomainState:
     """Return the sender's domain."""
     *_, state = verify_domain_states(
         bytes.fromhex(VECTORS["genesis"]), list(map(bytes.fromhex, VECTORS["tokens"]))
@@ -29,9 +29,12 @@ def sender() -> DomainState:
 
 def test_a_message_of_an_inactive_member_is_refused() -> None:
     """Recovery members are offline, and send no replication messages."""
-    offline = replace(sender(), members=tuple([replace(one, role=MemberRole.RECOVERY) for one in sender().members]))
+    offline = replace(
+        load_sender_domain(),
+        members=tuple([replace(one, role=MemberRole.RECOVERY) for one in load_sender_domain().members]),
+    )
     with pytest.raises(NotAMember):
-        verify_message(bytes.fromhex(VECTORS["letter"]), HERE, offline)
+        verify_message(bytes.fromhex(VECTORS["letter"]), LOCAL_REGION, offline)
 
 
 def test_a_member_without_a_package_gets_no_material() -> None:
@@ -52,7 +55,7 @@ def test_each_message_has_its_outcome(vector: dict[str, Any]) -> None:
         )
     outcome, found = "ok", b""
     try:
-        decoded, _ = verify_message(replication_message, HERE, sender())
+        decoded, _ = verify_message(replication_message, LOCAL_REGION, load_sender_domain())
         key = RecipientKey.from_secret(Secret.from_buffer(bytearray.fromhex(VECTORS["sealing_key"])))
         (material,) = decrypt_material(decoded, ModuleId(bytes.fromhex(VECTORS["member"])), key)
         found = bytes(material.view)

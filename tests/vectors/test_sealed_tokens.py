@@ -20,7 +20,7 @@ from keystead.primitives.wrapping import unwrap_suspension_key
 from keystead.services.security_module.requests import sessions as operator_key_token
 
 Vector = dict[str, Any]
-FOLDER = Path(__file__).parents[2] / "spec" / "vectors"
+VECTOR_DIRECTORY = Path(__file__).parents[2] / "spec" / "vectors"
 
 
 def open_blob(vector: Vector) -> None:
@@ -45,7 +45,7 @@ def open_key_token(vector: Vector) -> None:
     encoded = bytes.fromhex(vector["token"])
     envelope = Envelope.decode(encoded, SealedContentType.KEY_TOKEN)
     assert envelope.encode() == encoded
-    bound = _binding(vector)
+    bound = _build_associated_data(vector)
     domain_key = bytes.fromhex(vector["domain_key"])
     with decrypt_secret(
         domain_key, DomainSeparationLabel.KEY_TOKEN, envelope.nonce, envelope.sealed, envelope.build_aad(bound)
@@ -92,7 +92,7 @@ def open_import_token(vector: Vector) -> None:
 def open_suspended_key_token(vector: Vector) -> None:
     """Open a suspended key's token with the owner's lock key."""
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.SUSPENDED_KEY_TOKEN)
-    bound = _binding(vector)
+    bound = _build_associated_data(vector)
     domain_key, lock_key = (bytes.fromhex(vector[name]) for name in ("domain_key", "lock_key"))
     label, aad = DomainSeparationLabel.SUSPENDED_KEY_TOKEN, envelope.build_aad(bound)
     with decrypt_secret(domain_key, label, envelope.nonce, envelope.sealed, aad) as content:
@@ -108,7 +108,7 @@ def open_lock(vector: Vector) -> None:
         assert lock_key.view.hex() == vector["lock_key"]
 
 
-def _binding(vector: Vector) -> bytes:
+def _build_associated_data(vector: Vector) -> bytes:
     return key_token.build_key_token_associated_data(
         AccountId(vector["account"]),
         Region(vector["region"]),
@@ -130,7 +130,7 @@ FORMATS: dict[str, Callable[[Vector], None]] = {
 CASES = [
     pytest.param(FORMATS[name], vector, id=f"{name}: {vector['name']}")
     for name in FORMATS
-    for vector in json.loads((FOLDER / f"{name}.json").read_text())
+    for vector in json.loads((VECTOR_DIRECTORY / f"{name}.json").read_text())
 ]
 
 

@@ -13,7 +13,7 @@ from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC, 
 from keystead.core.protocols.monitoring import REPORT_CODEC
 from keystead.errors import Refusal
 
-FOLDER = Path(__file__).parent.parent.parent / "spec" / "vectors"
+VECTOR_DIRECTORY = Path(__file__).parent.parent.parent / "spec" / "vectors"
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "service": authentication.decode_message_to_authentication_service,
     "front end": authentication.decode_message_to_front_end,
@@ -35,17 +35,17 @@ DECODERS: dict[str, Callable[[bytes], object]] = {
 VECTORS: list[dict[str, str]] = [
     vector
     for name in ("authentication", "coordination", "rotation", "root-keeping", "links", "audit-archive", "monitoring")
-    for vector in json.loads((FOLDER / f"{name}.json").read_text())
+    for vector in json.loads((VECTOR_DIRECTORY / f"{name}.json").read_text())
 ]
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: f"{vector['to']}: {vector['name']}")
 def test_each_vector_has_its_outcome(vector: dict[str, str]) -> None:
     """The receiver decodes the message, or refuses it with the vector's error."""
-    assert outcome(vector) == vector["outcome"]
+    assert compute_outcome(vector) == vector["outcome"]
 
 
-def outcome(vector: dict[str, str]) -> str:
+def compute_outcome(vector: dict[str, str]) -> str:
     """Return ``ok`` or the name of the error."""
     try:
         DECODERS[vector["to"]](bytes.fromhex(vector["message"]))

@@ -16,7 +16,7 @@ from tools.generate_shapes import load_kms_model
 ROOT = Path(__file__).parents[2]
 MODEL = ServiceModel(load_kms_model(), "kms")
 REASONS = tomllib.loads((Path(__file__).parent / "reasons.toml").read_text())
-TOGETHER = ("-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
+PARALLEL_OPTIONS = ("-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
 SUITE = (Path(__file__).parent / "suite").read_text().split()
 """What speaks the public protocol. ``make test`` runs it only here.
 
@@ -24,7 +24,7 @@ Attested recipients and custom key stores need a service that believes in attest
 """
 
 
-def excused_by(name: str) -> set[str]:
+def list_excused_items(name: str) -> set[str]:
     """Return the items that a reason excuses."""
     patterns = REASONS[name].get("items", ())
     return {item for item in list_declared_items(MODEL) for pattern in patterns if fnmatchcase(item, pattern)}
@@ -48,12 +48,12 @@ def test_the_suite_covers_the_service_model_except_for_the_reasons(tmp_path: Pat
 
     Everything is compared in one test: if the suite fails, its output is printed once.
     """
-    command = [sys.executable, "-m", "pytest", "-q", *TOGETHER, "-p", "tests.walk.recording", *SUITE]
+    command = [sys.executable, "-m", "pytest", "-q", *PARALLEL_OPTIONS, "-p", "tests.walk.recording", *SUITE]
     environment = {**os.environ, "WALK_RECORD": str(tmp_path)}
     run = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout
     covered = {item for part in tmp_path.iterdir() for item in part.read_text().splitlines()}
-    excused = set().union(*map(excused_by, REASONS))
+    excused = set().union(*map(list_excused_items, REASONS))
     undeclared = {item for reason in REASONS.values() for item in reason.get("undeclared", ())}
     findings = {
         "neither covered nor excused": list_declared_items(MODEL) - covered - excused,

@@ -23,10 +23,10 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols.proof import CallerClaims
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import DomainSeparationLabel
-from tests.simulators.parties import FIXED_NOW_MS, person
+from tests.simulators.parties import FIXED_NOW_MS, make_person
 from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
-_SERVICE = person("authentication", Permission.VOUCH)
+_SERVICE = make_person("authentication", Permission.VOUCH)
 _SIGNER: Final = OperatorKeySigner(_SERVICE.key)
 _BLOCK_MAC: Final = Mac(bytes(32))
 """An arbitrary key, because only the service can verify the tags."""

@@ -15,7 +15,7 @@ def generate() -> dict[str, str]:
     """Return an introduction, with all that it is made of."""
     certificates = json.loads(_FIXTURE.read_text())
     host = SimulatedHost("host-a", coordinator=OperatorKey.generate(SeededRandomness(0, "coordinator"), ""))
-    encoded = host.signed(**{name: text.encode() for name, text in certificates.items()})
+    encoded = host.make_signed_introduction(**{name: text.encode() for name, text in certificates.items()})
     introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     return {
         "coordinator": host.coordinator.public_key.to_line(),

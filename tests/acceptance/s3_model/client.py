@@ -8,7 +8,7 @@ from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.acceptance.s3_model.reference import NULL, TOMORROW, Members, parse_tag_set
+from tests.acceptance.s3_model.reference import NULL_VERSION_ID, TOMORROW, Members, parse_tag_set
 
 NO_RESPONSE = "NoResponse"
 _LISTED_MEMBERS = {
@@ -101,7 +101,7 @@ def _normalize(response: Members) -> Members:
     members = response | response.pop("CopyObjectResult", {}) | response.pop("CopyPartResult", {})
     for name in ("ResponseMetadata", "CopyObjectResult", "CopyPartResult", "ServerSideEncryption", "AcceptRanges"):
         members.pop(name, None)
-    for name, empty in (("VersionId", NULL), ("DeleteMarker", False), ("ObjectLockLegalHoldStatus", "OFF")):
+    for name, empty in (("VersionId", NULL_VERSION_ID), ("DeleteMarker", False), ("ObjectLockLegalHoldStatus", "OFF")):
         if members.get(name) == empty:
             del members[name]
     for name in _LISTED_MEMBERS.keys() & members.keys():
@@ -113,6 +113,6 @@ def _normalize(response: Members) -> Members:
     return members
 
 
-def to_head_error_code(code: str) -> str:
+def convert_to_head_error_code(code: str) -> str:
     """Return what boto3 reports in place of an error's code for HeadObject, whose response has no body."""
     return str(int(HTTPStatus.METHOD_NOT_ALLOWED if code == "MethodNotAllowed" else HTTPStatus.NOT_FOUND))

@@ -10,8 +10,8 @@ from typing import NoReturn
 from uuid import uuid4
 
 from tests.acceptance.s3_model import store_limits
-from tests.acceptance.s3_model.client import NO_RESPONSE, Request, Response, format_value, to_head_error_code
-from tests.acceptance.s3_model.reference import NULL, Bucket, Members, S3Error
+from tests.acceptance.s3_model.client import NO_RESPONSE, Request, Response, convert_to_head_error_code, format_value
+from tests.acceptance.s3_model.reference import NULL_VERSION_ID, Bucket, Members, S3Error
 from tests.acceptance.s3_model.targets import Target
 
 _PAST_DATE = datetime(2020, 1, 1, tzinfo=UTC)
@@ -24,7 +24,7 @@ class Mismatch(AssertionError):
 
 def apply(model: Bucket, store: str, request: Request, response: Response) -> None:
     """Advance the model by one request; raises Mismatch if it does not explain the response."""
-    if response.error == store_limits.REJECTION_CODE and store_limits.may_reject(model, store, request):
+    if response.error == store_limits.REJECTION_CODE and store_limits.can_reject(model, store, request):
         return
     if store_limits.absorb_unlisted_parts(model, store, request, response):
         return
@@ -50,7 +50,7 @@ def _apply_strictly(model: Bucket, request: Request, response: Response) -> None
 
 
 def _compare_error(request: Request, expected: S3Error, response: Response) -> None:
-    codes = map(to_head_error_code, expected.codes) if request.operation == "head_object" else expected.codes
+    codes = map(convert_to_head_error_code, expected.codes) if request.operation == "head_object" else expected.codes
     if response.error not in codes:
         raise Mismatch(f"{request.operation} must fail with {expected}, but gave {response.error or 'success'}")
     if expected.is_delete_marker and not response.members["DeleteMarker"]:
@@ -62,12 +62,12 @@ def _split_deletions(request: Request, response: Response) -> Iterator[tuple[Req
     named = {(entry["Key"], entry.get("VersionId")): entry for entry in request.arguments["Delete"]["Objects"]}
     bypass = {"BypassGovernanceRetention": request.arguments.get("BypassGovernanceRetention")}
     for result in (*response.members.get("Deleted", []), *response.members.get("Errors", [])):
-        version_id = result.get("DeleteMarkerVersionId") or result.get("VersionId") or NULL
+        version_id = result.get("DeleteMarkerVersionId") or result.get("VersionId") or NULL_VERSION_ID
         entry = named.pop((result["Key"], version_id), None) or named.pop((result["Key"], None), None)
         if entry is None:
             raise Mismatch(f"delete_objects reports {result}, which the request does not name")
         members = {"DeleteMarker": result.get("DeleteMarker") or None, "VersionId": version_id}
-        members = {name: value for name, value in members.items() if value not in (None, NULL)}
+        members = {name: value for name, value in members.items() if value not in (None, NULL_VERSION_ID)}
         yield Request("delete_object", entry | bypass), Response(members, result.get("Code"))
     if named:
         raise Mismatch(f"delete_objects does not report on {list(named)}")
@@ -132,7 +132,7 @@ class History:
             self._check_stranded_version(request, stranded_id, observations)
             return
         entries = [*listing.get("Versions", []), *listing.get("DeleteMarkers", [])]
-        latest_id = next((entry[1] for entry in entries if entry[0] == key and entry[2]), NULL)
+        latest_id = next((entry[1] for entry in entries if entry[0] == key and entry[2]), NULL_VERSION_ID)
         response = self._reconstruct(request, listing, latest_id, current.get("ETag"))
         self._choose([[], [(request, response)]], observations)
 
@@ -143,7 +143,7 @@ class History:
         (_, versions), objects, current, *_ = observations
         key, listing = request.arguments["Key"], versions.members
         # Above the version null, ListObjects already shows the stranded version.
-        is_over_null = [version.id for version in self.model.versions(key)[:1]] == [NULL]
+        is_over_null = [version.id for version in self.model.get_versions(key)[:1]] == [NULL_VERSION_ID]
         self._choose([[]], [current] if is_over_null else [objects, current])
         etag = next((entry[3] for entry in listing["Versions"] if entry[1] == version_id), None)
         self._choose([[(request, self._reconstruct(request, listing, version_id, etag))]], [])

@@ -17,7 +17,7 @@ from tests.acceptance.s3_model.client import Request
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.random_requests import KEYS, RandomRequests
 from tests.acceptance.s3_model.targets import Target
-from tests.effort import SOAK_MULTIPLIER, fresh_seed
+from tests.effort import SOAK_MULTIPLIER, use_random_seed
 
 _BASIC_STEPS = {"put": 5, "copy": 3, "delete": 2, "delete_version": 2, "read": 3, "list": 1}
 _OPTIONAL_STEPS = (
@@ -112,6 +112,6 @@ def run_histories(
         suppress_health_check=list(HealthCheck),
     )
     # Only a soak uses new seeds: these can find differences of the store that no change of ours has caused.
-    with fresh_seed() if SOAK_MULTIPLIER else nullcontext(_QUICK_SEED) as number:
+    with use_random_seed() if SOAK_MULTIPLIER else nullcontext(_QUICK_SEED) as number:
         machine = seed(number)(lambda: BucketMachine(target, has_races=has_races, restarts=restarts))
         run_state_machine_as_test(machine, settings=options)

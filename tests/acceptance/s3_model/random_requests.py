@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from tests.acceptance.s3_model.client import Request
-from tests.acceptance.s3_model.reference import MIN_PART_BYTES, NULL, Bucket, Members
+from tests.acceptance.s3_model.reference import MIN_PART_BYTES, NULL_VERSION_ID, Bucket, Members
 
 KEYS = ("a", "a.txt", "a/ü b")
 FUTURE_DATES = (datetime(2100, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC))
@@ -48,14 +48,16 @@ class RandomRequests:
         source = self._choose_version()
         key = self._rng.choice((source["Key"], *self._keys))
         arguments = {"Key": key, "CopySource": source, **self._choose_description(), **self._choose_condition(key)}
-        arguments |= self._maybe(0.6, MetadataDirective="REPLACE")
+        arguments |= self._include_with_probability(0.6, MetadataDirective="REPLACE")
         if "Tagging" in arguments:
             arguments["TaggingDirective"] = "REPLACE"
         return Request("copy_object", arguments)
 
     def delete(self) -> Request:
         key = self._rng.choice(self._keys)
-        condition = self._maybe(0.15, IfMatch=self._choose_etag(key)) if self._is_present(key) else {}
+        condition = (
+            self._include_with_probability(0.15, IfMatch=self._choose_etag(key)) if self._is_present(key) else {}
+        )
         return Request("delete_object", {"Key": key, **condition})
 
     def delete_version(self) -> Request:
@@ -72,12 +74,16 @@ class RandomRequests:
     def read(self) -> Request:
         operation = self._rng.choice(("get_object", "get_object", "head_object", "get_object_tagging"))
         first = self._rng.choice((0, 7, 65_000))
-        part = self._maybe(0.3, Range=f"bytes={first}-{first + 999}") if operation == "get_object" else {}
+        part = (
+            self._include_with_probability(0.3, Range=f"bytes={first}-{first + 999}")
+            if operation == "get_object"
+            else {}
+        )
         return Request(operation, self._choose_version() | part)
 
     def list(self) -> Request:
-        paging = self._maybe(0.5, PaginationConfig={"PageSize": self._rng.randint(1, 3)})
-        prefix = self._maybe(0.3, Prefix=self._rng.choice(self._keys)[:2])
+        paging = self._include_with_probability(0.5, PaginationConfig={"PageSize": self._rng.randint(1, 3)})
+        prefix = self._include_with_probability(0.3, Prefix=self._rng.choice(self._keys)[:2])
         return Request(self._rng.choice(("list_objects_v2", "list_object_versions")), paging | prefix)
 
     def switch_versioning(self) -> Request:
@@ -101,7 +107,7 @@ class RandomRequests:
         )
 
     def rewrap(self) -> Request:
-        key = self._maybe(0.7, SSEKMSKeyId=self._rng.choice(self._kms_keys))
+        key = self._include_with_probability(0.7, SSEKMSKeyId=self._rng.choice(self._kms_keys))
         return Request("rewrap_object", self._choose_version() | key)
 
     def upload(self) -> Request:
@@ -140,7 +146,7 @@ class RandomRequests:
         rule = {"ID": "rule", "Status": "Enabled", "Filter": selection, "Expiration": {"Date": FUTURE_DATES[0]}}
         return Request("put_bucket_lifecycle_configuration", {"LifecycleConfiguration": {"Rules": [rule]}})
 
-    def _maybe(self, probability: float, **arguments: Any) -> Members:
+    def _include_with_probability(self, probability: float, **arguments: Any) -> Members:
         return arguments if self._rng.random() < probability else {}
 
     def _generate_content(self) -> bytes:
@@ -148,21 +154,25 @@ class RandomRequests:
 
     def _choose_version(self, with_id: float = 0.5) -> Members:
         key = self._rng.choice(self._keys)
-        ids = [version.id for version in self._bucket.versions(key)] or [NULL]
-        return {"Key": key} | self._maybe(with_id, VersionId=self._rng.choice((*ids, *ids, ids[0], NULL)))
+        ids = [version.id for version in self._bucket.get_versions(key)] or [NULL_VERSION_ID]
+        return {"Key": key} | self._include_with_probability(
+            with_id, VersionId=self._rng.choice((*ids, *ids, ids[0], NULL_VERSION_ID))
+        )
 
     def _is_present(self, key: str) -> bool:
-        return any(not version.is_delete_marker for version in self._bucket.versions(key)[:1])
+        return any(not version.is_delete_marker for version in self._bucket.get_versions(key)[:1])
 
     def _choose_etag(self, key: str) -> str:
-        etags = [version.etag for version in self._bucket.versions(key)[:2] if version.etag]
+        etags = [version.etag for version in self._bucket.get_versions(key)[:2] if version.etag]
         return self._rng.choice((*etags, _WRONG_ETAG))
 
     def _choose_condition(self, key: str) -> Members:
-        return self._maybe(0.15, **self._rng.choice(({"IfNoneMatch": "*"}, {"IfMatch": self._choose_etag(key)})))
+        return self._include_with_probability(
+            0.15, **self._rng.choice(({"IfNoneMatch": "*"}, {"IfMatch": self._choose_etag(key)}))
+        )
 
     def _choose_bypass(self) -> Members:
-        return self._maybe(0.5 * self._bucket.has_object_lock, BypassGovernanceRetention=True)
+        return self._include_with_probability(0.5 * self._bucket.has_object_lock, BypassGovernanceRetention=True)
 
     def _choose_lock_mode(self) -> str:
         return self._rng.choice(("GOVERNANCE", "GOVERNANCE", "COMPLIANCE"))
@@ -171,18 +181,20 @@ class RandomRequests:
         """Return random headers, metadata, tags, KMS key and locks for a new object."""
         arguments: Members = {}
         for name, values in _HEADER_VALUES.items():
-            arguments |= self._maybe(0.25, **{name: self._rng.choice(values)})
-        arguments |= self._maybe(0.5, Tagging=urlencode(self._rng.choice(_TAG_SETS[1:])))
-        arguments |= self._maybe(0.2, ServerSideEncryption="aws:kms", SSEKMSKeyId=self._rng.choice(self._kms_keys))
+            arguments |= self._include_with_probability(0.25, **{name: self._rng.choice(values)})
+        arguments |= self._include_with_probability(0.5, Tagging=urlencode(self._rng.choice(_TAG_SETS[1:])))
+        arguments |= self._include_with_probability(
+            0.2, ServerSideEncryption="aws:kms", SSEKMSKeyId=self._rng.choice(self._kms_keys)
+        )
         lock_probability = 0.25 if self._bucket.has_object_lock else 0.01
-        arguments |= self._maybe(lock_probability, ObjectLockLegalHoldStatus="ON")
+        arguments |= self._include_with_probability(lock_probability, ObjectLockLegalHoldStatus="ON")
         until = self._rng.choice(FUTURE_DATES)
-        arguments |= self._maybe(
+        arguments |= self._include_with_probability(
             lock_probability, ObjectLockMode=self._choose_lock_mode(), ObjectLockRetainUntilDate=until
         )
         # Proxies and clients add headers of their own, often named after standard ones. S3 ignores them.
         unknown = self._rng.choice(("X-{}", "{}-Options", "{}2")).format(self._rng.choice(_HTTP_HEADERS))
-        return arguments | self._maybe(0.1, ExtraHeaders={unknown: "1"})
+        return arguments | self._include_with_probability(0.1, ExtraHeaders={unknown: "1"})
 
 
 def _format_tag_set(tags: dict[str, str]) -> list[Members]:

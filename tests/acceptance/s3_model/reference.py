@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import parse_qsl
 
-NULL = "null"
+NULL_VERSION_ID = "null"
 MIN_PART_BYTES = 5 * 1024**2
 HEADERS = ("CacheControl", "ContentDisposition", "ContentEncoding", "ContentLanguage", "ContentType", "Metadata")
 TOMORROW = datetime(2099, 1, 1, tzinfo=UTC)
@@ -34,7 +34,7 @@ class S3Error(Exception):
 class Version:
     """A version of an object; a delete marker has no content."""
 
-    id: str = NULL
+    id: str = NULL_VERSION_ID
     content: bytes | None = None
     etag: str | None = None
     headers: Members = field(default_factory=dict)
@@ -113,12 +113,12 @@ class Bucket:
     rules: list[LifecycleRule] = field(default_factory=list)
     assigned: Members = field(default_factory=dict)
 
-    def versions(self, key: str) -> list[Version]:
+    def get_versions(self, key: str) -> list[Version]:
         return self.objects.get(key, [])
 
     def find(self, key: str, version_id: str | None = None) -> Version:
         """Return a version that has content."""
-        found = [version for version in self.versions(key) if version_id in (None, version.id)]
+        found = [version for version in self.get_versions(key) if version_id in (None, version.id)]
         if not found:
             raise S3Error(*(("NoSuchKey",) if version_id is None else ("NoSuchVersion", "NoSuchKey")))
         if found[0].is_delete_marker:
@@ -134,20 +134,22 @@ class Bucket:
 
     def _add(self, key: str, version: Version) -> str | None:
         """Make a version the current one; return the id that the response must have, if any."""
-        version_id = NULL
+        version_id = NULL_VERSION_ID
         if self.versioning == "Enabled":
-            version_id = self.assigned.get("VersionId", NULL)
-            if version_id in (NULL, *(other.id for other in self.versions(key))):
+            version_id = self.assigned.get("VersionId", NULL_VERSION_ID)
+            if version_id in (NULL_VERSION_ID, *(other.id for other in self.get_versions(key))):
                 version_id = "a new version id"  # which no response matches
-        self._remove(key, NULL if version_id == NULL else None)
-        self.objects[key] = [replace(version, id=version_id, original_tags=version.tags), *self.versions(key)]
-        return None if version_id == NULL else version_id
+        self._remove(key, NULL_VERSION_ID if version_id == NULL_VERSION_ID else None)
+        self.objects[key] = [replace(version, id=version_id, original_tags=version.tags), *self.get_versions(key)]
+        return None if version_id == NULL_VERSION_ID else version_id
 
     def _remove(self, key: str, version_id: str | None) -> None:
-        self.objects[key] = [version for version in self.versions(key) if version.id != version_id]
+        self.objects[key] = [version for version in self.get_versions(key) if version.id != version_id]
 
     def _update(self, key: str, version: Version, **changes: Any) -> None:
-        self.objects[key] = [replace(other, **changes) if other is version else other for other in self.versions(key)]
+        self.objects[key] = [
+            replace(other, **changes) if other is version else other for other in self.get_versions(key)
+        ]
 
     def _describe(self, request: Members) -> Version:
         """Return a version without content, as a request to make one describes it."""
@@ -164,7 +166,7 @@ class Bucket:
         )
 
     def _check_conditions(self, request: Members) -> None:
-        current = next((v for v in self.versions(request["Key"])[:1] if not v.is_delete_marker), None)
+        current = next((v for v in self.get_versions(request["Key"])[:1] if not v.is_delete_marker), None)
         if "IfNoneMatch" in request and current is not None:
             raise S3Error("PreconditionFailed")
         if "IfMatch" in request and current is None:
@@ -201,9 +203,11 @@ class Bucket:
 
     def is_in_place(self, request: Members) -> bool:
         """Whether a copy replaces its own source, which is the current version."""
-        source, current = request["CopySource"], [version.id for version in self.versions(request["Key"])[:1]]
-        is_source_current = source["Key"] == request["Key"] and source.get("VersionId", NULL) == NULL
-        return self.versioning != "Enabled" and is_source_current and current == [NULL]
+        source, current = request["CopySource"], [version.id for version in self.get_versions(request["Key"])[:1]]
+        is_source_current = (
+            source["Key"] == request["Key"] and source.get("VersionId", NULL_VERSION_ID) == NULL_VERSION_ID
+        )
+        return self.versioning != "Enabled" and is_source_current and current == [NULL_VERSION_ID]
 
     def head_object(self, **request: Any) -> Members:
         version = self.find(request["Key"], request.get("VersionId"))
@@ -211,7 +215,7 @@ class Bucket:
             **{name: version.headers.get(name) for name in HEADERS},
             "ContentLength": len(version.content),
             "ETag": version.etag,
-            "VersionId": None if version.id == NULL else version.id,
+            "VersionId": None if version.id == NULL_VERSION_ID else version.id,
             "SSEKMSKeyId": version.kms_key,
             "TagCount": len(version.tags) or None,
             "ObjectLockMode": version.lock_mode,
@@ -233,17 +237,21 @@ class Bucket:
         if version_id is None:
             self._check_conditions(request)
             if self.versioning is None:
-                self._remove(key, NULL)
+                self._remove(key, NULL_VERSION_ID)
                 return {"DeleteMarker": None, "VersionId": None}
             return {"DeleteMarker": True, "VersionId": self._add(key, Version())}
-        found = next((version for version in self.versions(key) if version.id == version_id), None)
+        found = next((version for version in self.get_versions(key) if version.id == version_id), None)
         if found is None:
             return {}
         is_bypassed = found.lock_mode == "GOVERNANCE" and request.get("BypassGovernanceRetention")
         if found.is_held or (found.lock_mode and not is_bypassed):
             raise S3Error("AccessDenied")
         self._remove(key, version_id)
-        return {} if version_id == NULL else {"DeleteMarker": found.is_delete_marker or None, "VersionId": version_id}
+        return (
+            {}
+            if version_id == NULL_VERSION_ID
+            else {"DeleteMarker": found.is_delete_marker or None, "VersionId": version_id}
+        )
 
     def rewrap_object(self, **request: Any) -> Members:
         version = self._find_for_subresource(request)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from tests.acceptance.s3_model.client import Request, Response
 from tests.acceptance.s3_model.reference import (
     EXPIRE,
-    NULL,
+    NULL_VERSION_ID,
     Bucket,
     Members,
     S3Error,
@@ -26,27 +26,31 @@ CONFLICT_CODE = "ConditionalRequestConflict"
 _SEAWEEDFS_CHUNK_BYTES = 4 * 1024**2
 
 
-def may_reject(model: Bucket, store: str, request: Request) -> bool:
-    if store == RADOSGW and (_is_beyond_radosgw(model, request) or _combines_expiration_and_suspension(model, request)):
+def can_reject(model: Bucket, store: str, request: Request) -> bool:
+    if store == RADOSGW and (
+        _is_unsupported_by_radosgw(model, request) or _has_expiration_with_suspended_versioning(model, request)
+    ):
         return True
     if request.operation in ("put_object", "copy_object") and is_conditional(request.arguments):
         is_suspended = store == SEAWEEDFS and model.versioning == "Suspended"
-        return is_suspended and any(version.id != NULL for version in model.versions(request.arguments["Key"])[:1])
+        return is_suspended and any(
+            version.id != NULL_VERSION_ID for version in model.get_versions(request.arguments["Key"])[:1]
+        )
     if request.operation == "delete_object":
-        return store == SEAWEEDFS and _needs_correct_null_version(model, request)
+        return store == SEAWEEDFS and _is_dependent_on_null_version(model, request)
     if request.operation == "put_bucket_lifecycle_configuration":
         rules = parse_rules(request.arguments["LifecycleConfiguration"])
         return any(
             has_tag_conflict(rules, key, version) for key, versions in model.objects.items() for version in versions
         )
     try:
-        changed = _change_tags(model, request)
+        changed = _make_retagged_version(model, request)
     except S3Error:
         return False
     return changed is not None and has_tag_conflict(model.rules, request.arguments["Key"], changed)
 
 
-def _is_beyond_radosgw(model: Bucket, request: Request) -> bool:
+def _is_unsupported_by_radosgw(model: Bucket, request: Request) -> bool:
     arguments = request.arguments
     is_write = request.operation in ("put_object", "copy_object")
     if is_conditional(arguments) and (model.versioning or not is_write):
@@ -58,12 +62,12 @@ def _is_beyond_radosgw(model: Bucket, request: Request) -> bool:
     names = list(arguments.get("Metadata", {}))
     if request.operation == "copy_object":
         names += [
-            name for v in model.versions(arguments["CopySource"]["Key"]) for name in v.headers.get("Metadata", {})
+            name for v in model.get_versions(arguments["CopySource"]["Key"]) for name in v.headers.get("Metadata", {})
         ]
     return any("_" in name for name in names)
 
 
-def _combines_expiration_and_suspension(model: Bucket, request: Request) -> bool:
+def _has_expiration_with_suspended_versioning(model: Bucket, request: Request) -> bool:
     if request.operation == "put_bucket_versioning":
         versioning, rules = request.arguments["VersioningConfiguration"]["Status"], model.rules
     elif request.operation == "put_bucket_lifecycle_configuration":
@@ -73,16 +77,16 @@ def _combines_expiration_and_suspension(model: Bucket, request: Request) -> bool
     return versioning == "Suspended" and any(rule.action == EXPIRE for rule in rules)
 
 
-def _needs_correct_null_version(model: Bucket, request: Request) -> bool:
+def _is_dependent_on_null_version(model: Bucket, request: Request) -> bool:
     """Whether a deletion puts a delete marker ``null`` above a version, or makes ``null`` current above one."""
-    versions, version_id = model.versions(request.arguments["Key"]), request.arguments.get("VersionId")
+    versions, version_id = model.get_versions(request.arguments["Key"]), request.arguments.get("VersionId")
     if version_id is None:
-        others = [version for version in versions if version.id != NULL]
+        others = [version for version in versions if version.id != NULL_VERSION_ID]
         return model.versioning == "Suspended" and bool(others) and not others[0].is_delete_marker
-    return [version.id for version in versions[:2]] == [version_id, NULL] and len(versions) > 2
+    return [version.id for version in versions[:2]] == [version_id, NULL_VERSION_ID] and len(versions) > 2
 
 
-def _change_tags(model: Bucket, request: Request) -> Version | None:
+def _make_retagged_version(model: Bucket, request: Request) -> Version | None:
     """Return the stored version whose tags a request changes, with the new tags."""
     arguments = request.arguments
     if request.operation in ("put_object_tagging", "delete_object_tagging"):
@@ -93,7 +97,10 @@ def _change_tags(model: Bucket, request: Request) -> Version | None:
 
 def is_atomic(model: Bucket, request: Request) -> bool:
     """Whether a request takes effect at one moment. As in S3, a copy first reads and later writes, unless in place."""
-    if request.operation != "copy_object" or request.arguments["CopySource"].get("VersionId", NULL) != NULL:
+    if (
+        request.operation != "copy_object"
+        or request.arguments["CopySource"].get("VersionId", NULL_VERSION_ID) != NULL_VERSION_ID
+    ):
         return True
     return model.is_in_place(request.arguments) and not (model.rules and "Tagging" in request.arguments)
 
@@ -111,7 +118,7 @@ def find_stranded_version(model: Bucket, store: str, key: str, listing: Members)
     """Return the ID of a version or delete marker that a killed SeaweedFS has stored, but not yet made current."""
     if store != SEAWEEDFS or model.versioning != "Enabled":
         return None
-    known = {version.id for version in model.versions(key)}
+    known = {version.id for version in model.get_versions(key)}
     entries = [*listing.get("Versions", []), *listing.get("DeleteMarkers", [])]
     return next((entry[1] for entry in entries if entry[0] == key and entry[1] not in known and not entry[2]), None)
 
@@ -136,8 +143,8 @@ def tolerate(model: Bucket, store: str, request: Request, response: Response) ->
     if request.operation == "list_object_versions" and store == SEAWEEDFS:
         return request, _tolerate_listed_null_versions(model, request, response)
     is_plain_deletion = request.operation == "delete_object" and "VersionId" not in arguments
-    if is_plain_deletion and not response.members.get("DeleteMarker") and _may_omit_marker(model, store, request):
-        version_id = NULL if model.versioning == "Suspended" and store == SEAWEEDFS else "none"
+    if is_plain_deletion and not response.members.get("DeleteMarker") and _can_omit_marker(model, store, request):
+        version_id = NULL_VERSION_ID if model.versioning == "Suspended" and store == SEAWEEDFS else "none"
         return Request("delete_object", arguments | {"VersionId": version_id}), response
     return request, response
 
@@ -148,23 +155,25 @@ def _tolerate_listed_null_versions(model: Bucket, request: Request, response: Re
     etags = {
         key: etag
         for key, version_id, _, etag, size in expected
-        if version_id == NULL and (size >= _SEAWEEDFS_CHUNK_BYTES or not etag.endswith('-0"'))
+        if version_id == NULL_VERSION_ID and (size >= _SEAWEEDFS_CHUNK_BYTES or not etag.endswith('-0"'))
     }
     listed = [
-        (key, version_id, is_latest, etags.get(key, etag) if version_id == NULL else etag, size)
+        (key, version_id, is_latest, etags.get(key, etag) if version_id == NULL_VERSION_ID else etag, size)
         for key, version_id, is_latest, etag, size in response.members["Versions"]
     ]
-    others, expected_others = ([entry for entry in entries if entry[1] != NULL] for entries in (listed, expected))
+    others, expected_others = (
+        [entry for entry in entries if entry[1] != NULL_VERSION_ID] for entries in (listed, expected)
+    )
     if "PaginationConfig" in request.arguments and others == expected_others and sorted(listed) == sorted(expected):
         listed = expected
     return Response(response.members | {"Versions": listed})
 
 
-def _may_omit_marker(model: Bucket, store: str, request: Request) -> bool:
+def _can_omit_marker(model: Bucket, store: str, request: Request) -> bool:
     """Whether a deletion may leave no new delete marker, because that would hide nothing."""
     if store == RADOSGW:
-        return any(version.is_delete_marker for version in model.versions(request.arguments["Key"])[:1])
-    return model.versioning == "Suspended" and not _needs_correct_null_version(model, request)
+        return any(version.is_delete_marker for version in model.get_versions(request.arguments["Key"])[:1])
+    return model.versioning == "Suspended" and not _is_dependent_on_null_version(model, request)
 
 
 def expire(model: Bucket, keys: list[str], current_markers: dict[str, str]) -> None:
@@ -174,11 +183,11 @@ def expire(model: Bucket, keys: list[str], current_markers: dict[str, str]) -> N
     markers that hide nothing.
     """
     for key in keys:
-        versions = model.versions(key)
+        versions = model.get_versions(key)
         if key not in current_markers and (versions[0].is_held or versions[0].lock_mode):
             continue
-        kept = [version for version in versions if version.id != NULL or model.versioning == "Enabled"]
-        model.objects[key] = [Version(current_markers.get(key, NULL)), *kept] if model.versioning else []
+        kept = [version for version in versions if version.id != NULL_VERSION_ID or model.versioning == "Enabled"]
+        model.objects[key] = [Version(current_markers.get(key, NULL_VERSION_ID)), *kept] if model.versioning else []
     for key, versions in model.objects.items():
         if len(versions) == 1 and versions[0].is_delete_marker and key not in current_markers:
             versions.clear()

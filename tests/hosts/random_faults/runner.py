@@ -62,19 +62,19 @@ class Runner:
         last_step_time = time.monotonic()
         for step in steps:
             match step:
-                case schedule.Inject(fault):
+                case schedule.InjectStep(fault):
                     self._report.log_event(f"  begin {fault}")
                     active[fault] = ExitStack()
                     active[fault].enter_context(inject_fault(self._site, fault, self._hosts_by_role))
                     self._count_fault(fault, overlaps=len(active) > 1)
                     last_step_time = time.monotonic()
-                case schedule.Heal(fault):
+                case schedule.HealStep(fault):
                     self._report.log_event(f"  end {fault}")
                     active.pop(fault).close()
                     last_step_time = time.monotonic()
-                case schedule.Wait(seconds):
+                case schedule.WaitStep(seconds):
                     threading.Event().wait(seconds)
-                case schedule.RequireService(endpoints):
+                case schedule.RequireServiceStep(endpoints):
                     self._require_service(endpoints, active, last_step_time)
 
     def _count_fault(self, fault: schedule.Fault, *, overlaps: bool) -> None:

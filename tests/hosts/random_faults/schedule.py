@@ -78,34 +78,34 @@ class Fault:
 
 
 @dataclass(frozen=True)
-class Inject:
+class InjectStep:
     """Begin a fault."""
 
     fault: Fault
 
 
 @dataclass(frozen=True)
-class Heal:
+class HealStep:
     """End a fault."""
 
     fault: Fault
 
 
 @dataclass(frozen=True)
-class Wait:
+class WaitStep:
     """Let clients work."""
 
     seconds: float
 
 
 @dataclass(frozen=True)
-class RequireService:
+class RequireServiceStep:
     """Wait until each of some endpoints has served new requests."""
 
     endpoints: frozenset[str]
 
 
-Step = Inject | Heal | Wait | RequireService
+Step = InjectStep | HealStep | WaitStep | RequireServiceStep
 
 
 def find_required_endpoints(faults: Collection[Fault]) -> frozenset[str]:
@@ -176,18 +176,18 @@ def _plan_steps(random: Random, faults: list[Fault], *, is_short: bool) -> Itera
     active: list[Fault] = []
     for fault in faults:
         if active:
-            yield Wait(random.uniform(*_SECONDS_BETWEEN_STEPS))
+            yield WaitStep(random.uniform(*_SECONDS_BETWEEN_STEPS))
         active.append(fault)
-        yield Inject(fault)
-    yield Wait(random.uniform(*(_SHORT_FAULT_SECONDS if is_short else _LONG_FAULT_SECONDS)))
+        yield InjectStep(fault)
+    yield WaitStep(random.uniform(*(_SHORT_FAULT_SECONDS if is_short else _LONG_FAULT_SECONDS)))
     has_required_service = is_short
     for fault in random.sample(faults, len(faults)):
         # Once in each long round, as soon as there is a majority.
         if not has_required_service and (endpoints := find_required_endpoints(active)):
             has_required_service = True
-            yield RequireService(endpoints)
-            yield Wait(random.uniform(*_SECONDS_AFTER_SERVICE))
+            yield RequireServiceStep(endpoints)
+            yield WaitStep(random.uniform(*_SECONDS_AFTER_SERVICE))
         active.remove(fault)
-        yield Heal(fault)
+        yield HealStep(fault)
         if active:
-            yield Wait(random.uniform(*_SECONDS_BETWEEN_STEPS))
+            yield WaitStep(random.uniform(*_SECONDS_BETWEEN_STEPS))

@@ -46,8 +46,8 @@ def _check_rejection(history: History, timeline: Timeline, call: Call) -> Iterat
     known = [timeline.created.get(key_id) for key_id in keys]
     if any(created is None or created.returned > call.invoked for created in known) or keys & history.ended.keys():
         return
-    closed = any(timeline.possibly_closed(key_id, call) for key_id in keys)
-    if call.code == ACCESS_DENIED and any(timeline.possibly_denied(key_id, call) for key_id in keys):
+    closed = any(timeline.is_possibly_closed(key_id, call) for key_id in keys)
+    if call.code == ACCESS_DENIED and any(timeline.is_possibly_denied(key_id, call) for key_id in keys):
         return
     if call.code in LOST_KEY_ERRORS or (call.code in CLOSED_KEY_ERRORS and not closed):
         yield f"{_describe_call(call)}: rejected with {call.code}, although its key and ciphertext were acknowledged"
@@ -72,7 +72,7 @@ def _may_be_unusable(history: History, timeline: Timeline, key_id: str) -> bool:
     if key_id in history.ended:
         return True
     now = Call(client="", operation="", invoked=history.closing or 0.0)
-    return timeline.possibly_closed(key_id, now)
+    return timeline.is_possibly_closed(key_id, now)
 
 
 def find_resurrected_keys(history: History, timeline: Timeline) -> Iterator[str]:
@@ -145,7 +145,7 @@ def find_uses_of_closed_keys(history: History, timeline: Timeline) -> Iterator[s
         if not _is_successful_use(call):
             continue
         for key_id in _get_required_keys(timeline, call):
-            close = timeline.certainly_closed(key_id, call)
+            close = timeline.find_certain_closing_call(key_id, call)
             if close is not None:
                 yield f"{_describe_call(call)}: served after {_describe_call(close)}"
 

@@ -13,7 +13,7 @@ import msgspec
 State = TypeVar("State", bound=Hashable)
 
 
-class Impossible(Exception):
+class ImpossibleResponseError(Exception):
     """The call cannot have had this response in this state."""
 
 
@@ -47,6 +47,6 @@ def is_linearizable(calls: Sequence[Call], first: State, after: Callable[[State,
             if calls[index].began <= latest:
                 try:
                     left.append((open_calls - {index}, after(state, calls[index])))
-                except Impossible:
+                except ImpossibleResponseError:
                     continue
     return False

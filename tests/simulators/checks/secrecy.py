@@ -21,7 +21,7 @@ def find_exposed_secrets(history: History, _timeline: Timeline) -> Iterator[str]
     sieve = SubstringFilter([needle for forms in needles.values() for needle in forms])
     for place, contents in places.items():
         seen = _SEPARATOR.join(contents)
-        if sieve.excludes(seen):
+        if sieve.can_rule_out(seen):
             continue
         for name, forms in needles.items():
             if any(needle in seen for needle in forms):
@@ -40,7 +40,7 @@ class SubstringFilter:
         self._stride = shortest - self._size + 1
         self._parts = {needle[at : at + self._size] for needle in needles for at in range(self._stride)}
 
-    def excludes(self, text: bytes) -> bool:
+    def can_rule_out(self, text: bytes) -> bool:
         """Whether the text certainly contains no needle. May be False for a text without one."""
         return self._parts.isdisjoint(text[at : at + self._size] for at in range(0, len(text), self._stride))
 

@@ -47,7 +47,7 @@ class Timeline:
         if call.answer is not None and call.answer.ciphertext:
             self.made[call.answer.ciphertext] = call
 
-    def certainly_closed(self, key_id: str, call: Call) -> Call | None:
+    def find_certain_closing_call(self, key_id: str, call: Call) -> Call | None:
         """Return the acknowledged call that closed the key before this one began, unless another may have opened it."""
         for gate in (_STATE, _POLICY):
             for close in self._closes[key_id, gate]:
@@ -60,11 +60,11 @@ class Timeline:
                     return close
         return None
 
-    def possibly_closed(self, key_id: str, call: Call) -> bool:
+    def is_possibly_closed(self, key_id: str, call: Call) -> bool:
         """Whether a call may have closed the key before this one ended, with no certain opening since."""
-        return self._may_be_closed(key_id, call, _STATE) or self.possibly_denied(key_id, call)
+        return self._may_be_closed(key_id, call, _STATE) or self.is_possibly_denied(key_id, call)
 
-    def possibly_denied(self, key_id: str, call: Call) -> bool:
+    def is_possibly_denied(self, key_id: str, call: Call) -> bool:
         """Whether a policy change may have closed the key."""
         return self._may_be_closed(key_id, call, _POLICY)
 

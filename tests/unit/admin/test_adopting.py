@@ -15,7 +15,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 
 CONFIGURATION = Path(__file__).parents[3] / "deploy" / "systemd" / "configuration"
-FOUNDED = Installation(account_id="111122223333", region="eu-central-1", domain="ab" * 32)
+EXPECTED_INSTALLATION = Installation(account_id="111122223333", region="eu-central-1", domain="ab" * 32)
 
 
 @pytest.fixture
@@ -26,35 +26,35 @@ def root(tmp_path: Path) -> Path:
     for role in ("module-1", "module-2", "coordinator", "authentication", "cryptography"):
         (state / role).mkdir(parents=True)
         (state / role / "operator_key").write_text("")
-        text = (CONFIGURATION / f"{role}.toml").read_text().replace("DOMAIN", FOUNDED.domain)
-        (configuration / f"{role}.toml").write_text(text.replace("REGION", FOUNDED.region))
+        text = (CONFIGURATION / f"{role}.toml").read_text().replace("DOMAIN", EXPECTED_INSTALLATION.domain)
+        (configuration / f"{role}.toml").write_text(text.replace("REGION", EXPECTED_INSTALLATION.region))
     register = CredentialStore(HostDisk(state / "authentication"), SystemRandomness())
-    register.create_root(AccountId(FOUNDED.account_id))
+    register.create_root(AccountId(EXPECTED_INSTALLATION.account_id))
     return tmp_path
 
 
 @pytest.mark.parametrize("has_record", [True, False])
-def test_it_follows_from_the_configuration(root: Path, *, has_record: bool) -> None:
+def test_the_installation_record_is_derived_from_the_configuration(root: Path, *, has_record: bool) -> None:
     """Also where somebody copied the record of the first start there. No other file changes."""
     state = root / "var" / "lib" / "keystead"
     before = {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
     if has_record:
-        DataDirectory(state).complete_initialization(FOUNDED)
-    assert complete_manual_install(root) == DataDirectory(state).read_installation() == FOUNDED
+        DataDirectory(state).complete_initialization(EXPECTED_INSTALLATION)
+    assert complete_manual_install(root) == DataDirectory(state).read_installation() == EXPECTED_INSTALLATION
     assert read_endpoint(state).url == "http://127.0.0.1:7600"
     assert (state / "run" / "module-2.sock").readlink() == Path("/run/keystead/module-2/socket")
     assert {path: path.read_bytes() for path in before} == before
-    assert complete_manual_install(root) == FOUNDED
+    assert complete_manual_install(root) == EXPECTED_INSTALLATION
 
 
-def test_a_register_that_cannot_be_read_is_reported(root: Path) -> None:
+def test_an_unreadable_identity_store_is_reported(root: Path) -> None:
     """The account is in it."""
     (root / "var" / "lib" / "keystead" / "authentication" / "credentials.key").write_bytes(bytes(32))
     with pytest.raises(OperatorError, match=re.escape("cannot read the identity store")):
         complete_manual_install(root)
 
 
-def test_a_host_without_these_roles_is_left_alone(root: Path) -> None:
+def test_a_host_without_these_services_is_left_unchanged(root: Path) -> None:
     """There is nothing to complete."""
     (root / "etc" / "keystead" / "cryptography.toml").unlink()
     assert complete_manual_install(root) is None

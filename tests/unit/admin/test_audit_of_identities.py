@@ -19,10 +19,10 @@ from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import publish_genesis_document
 from tests.simulators.identity_trail import SERVICE, initialize_authentication
-from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
 ACCOUNT = AccountId("111122223333")
-ADA = person("ada")
+ADA = make_person("ada")
 
 
 class Shell:
@@ -39,7 +39,7 @@ class Shell:
         printed = self._printed.readouterr()
         return printed.err if ending else printed.out
 
-    def events(self, *arguments: str) -> list[dict[str, Any]]:
+    def list_shown_events(self, *arguments: str) -> list[dict[str, Any]]:
         """Return the events that are shown."""
         return [json.loads(line) for line in self("audit", "show", "--json", *arguments).splitlines()]
 
@@ -66,10 +66,10 @@ def test_commands_that_change_identities_are_shown(shell: Shell) -> None:
     assert put[2].startswith("host:")
     assert put[3:5] == [f"register,{arn}", "ok"]
     assert (key[1], session[1], session[3]) == ("keystead:principal-key", "keystead:principal-session", arn)
-    assert [one["eventName"] for one in shell.events("--operation", "principal-key")] == ["principal-key"]
+    assert [one["eventName"] for one in shell.list_shown_events("--operation", "principal-key")] == ["principal-key"]
 
 
-def test_a_trail_that_was_cut_off_is_told_by_the_register(shell: Shell) -> None:
+def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) -> None:
     """The register knows how far the trail went at its last change."""
     for name in ("ada", "bob", "eve"):
         shell("principal", "put", f"user/{name}")
@@ -88,10 +88,10 @@ def test_a_trail_that_was_cut_off_is_told_by_the_register(shell: Shell) -> None:
 def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     """The former one stays, and is verified as well."""
     shell("principal", "put", "user/ada")
-    other = person("new authentication").key
+    other = make_person("new authentication").key
     HostDisk(shell.data / "authentication").write(OPERATOR_KEY_FILE, other.dump())
     shell("principal", "put", "user/bob")
     assert "signed by another process than the domain lists" in shell("audit", "verify", ending=ExitStatus.FAILED)
-    former, new = shell.events()
+    former, new = shell.list_shown_events()
     assert former["additionalEventData"]["module"] == SERVICE.operator.id.hex()
     assert new["additionalEventData"]["module"] == derive_operator_id(other.public_key).hex()

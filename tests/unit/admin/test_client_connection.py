@@ -82,7 +82,7 @@ def list_keys(mock, profile="", /, **options):
 
 
 @pytest.mark.parametrize("profile", ["", REGION, "defaults_mode = auto\n"])
-def test_without_credentials_the_own_directory_is_used_and_no_metadata_service(mock, capsys, profile):
+def test_without_credentials_the_local_data_directory_is_used_and_no_metadata_service(mock, capsys, profile):
     list_keys(mock, profile)
     ((path, authorization),) = mock.requests
     assert path == "/own"

@@ -25,7 +25,7 @@ def client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     return Session().create_client("keystead", region_name="us-east-1", endpoint_url="http://localhost:1", **keys)
 
 
-def test_it_has_every_operation_with_all_members(client: Any) -> None:
+def test_the_model_has_every_operation_with_all_members(client: Any) -> None:
     """As the service decodes them."""
     model = client.meta.service_model
     assert {f"{KEYSTEAD_TARGET_PREFIX}{name}" for name in model.operation_names} == set(KEYSTEAD_OPERATIONS)
@@ -57,7 +57,7 @@ def test_requests_are_signed_and_encoded_as_the_service_expects(client: Any) -> 
     assert json.loads(request.body) == {"KeyId": "alias/a", "Items": [item]}
 
 
-def answered(client: Any, *answers: dict[str, Any]) -> list[str]:
+def stub_responses(client: Any, *answers: dict[str, Any]) -> list[str]:
     """Have the client get these answers one after another; return the list that will have the bodies of requests."""
     rest, bodies = iter(answers), list[str]()
 
@@ -81,7 +81,7 @@ def test_clients_get_all_pages(client: Any) -> None:
         name for name in client.meta.service_model.operation_names if client.can_paginate(xform_name(name))
     }
     first = {"Materials": [{"KeyMaterialId": "a"}], "Truncated": True, "NextMarker": "more"}
-    bodies = answered(client, first, {"Materials": [{"KeyMaterialId": "b"}], "Truncated": False})
+    bodies = stub_responses(client, first, {"Materials": [{"KeyMaterialId": "b"}], "Truncated": False})
     pages = client.get_paginator("list_key_materials").paginate(KeyId="alias/a").build_full_result()
     assert [one["KeyMaterialId"] for one in pages["Materials"]] == ["a", "b"]
     assert json.loads(bodies[1]) == {"KeyId": "alias/a", "Marker": "more"}
@@ -101,7 +101,7 @@ def test_clients_get_all_pages(client: Any) -> None:
 )
 def test_clients_wait_for_states(client: Any, waiter: str, pending: dict[str, Any], complete: dict[str, Any]) -> None:
     """That the operators bring about when they drop domain keys."""
-    bodies = answered(client, pending, complete)
+    bodies = stub_responses(client, pending, complete)
     client.get_waiter(waiter).wait(KeyId="a", WaiterConfig={"Delay": 0})
     assert len(bodies) == 2
     assert waiter in client.waiter_names

@@ -19,25 +19,25 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 @pytest.mark.parametrize("moment", [2**53 - 1, -(10**17), 10**400])
-def test_a_moment_that_no_calendar_has_is_shown_as_such(moment: int) -> None:
+def test_an_out_of_range_timestamp_is_still_printed(moment: int) -> None:
     """A request may name a year that no calendar has; it is printed anyway."""
     assert format_time(0) == "1970-01-01T00:00:00+00:00"
     assert format_time(moment) == "an invalid time"
 
 
 @pytest.mark.parametrize("file", ["plain.request", "two words.request", "it's; $(this).request", "*"])
-def test_a_next_command_can_be_pasted(file: str) -> None:
+def test_a_suggested_command_is_quoted_for_the_shell(file: str) -> None:
     """File names are quoted for the shell."""
     assert shlex.split(format_command("operator", "sign", Path(file))) == ["keystead", "operator", "sign", file]
 
 
-def test_a_next_command_is_about_the_same_data_directory() -> None:
+def test_a_suggested_command_uses_the_same_data_directory() -> None:
     """The default data directory is not mentioned."""
     assert format_command("up", data=DEFAULT_DATA_DIRECTORY) == "keystead up"
     assert format_command("up", data=Path("/srv/my keys")) == "keystead up --data '/srv/my keys'"
 
 
-def test_what_is_piped_is_not_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_piped_output_is_not_truncated(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Other programs receive whole lines, however narrow the terminal is."""
     monkeypatch.setenv("COLUMNS", "40")
     table = create_table("module", "trouble")
@@ -46,7 +46,7 @@ def test_what_is_piped_is_not_cut(capsys: pytest.CaptureFixture[str], monkeypatc
     assert "x" * 300 in capsys.readouterr().out
 
 
-def test_text_of_others_means_nothing_to_a_console(capsys: pytest.CaptureFixture[str]) -> None:
+def test_markup_and_control_characters_in_untrusted_text_are_escaped(capsys: pytest.CaptureFixture[str]) -> None:
     """Neither markup nor control characters, in lines, tables, cells of several lines and styled text."""
     text = "[red]:smile: [/x] \x1b[2J\r\u202e"
     shown = "[red]:smile: [/x] \\u001b[2J\\u000d\\u202e"
@@ -81,6 +81,6 @@ def test_a_narrow_terminal_cuts_nothing_off(
     ("seconds", "text"),
     [(-5, "0 s"), (59, "59 s"), (60, "1 min 0 s"), (3_661, "1 h 1 min"), (90_000, "1 d 1 h")],
 )
-def test_spans_of_time_have_two_units(seconds: int, text: str) -> None:
+def test_durations_are_shown_with_two_units(seconds: int, text: str) -> None:
     """Times in the future, from a clock that is behind, count as now."""
     assert format_elapsed(0, seconds * 1000) == text

@@ -34,9 +34,9 @@ from keystead.services.coordinator.continuous_backup.host_files import HostFiles
 from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, format_segment_name
 from tests.simulators.memory_root_slots import MemorySlotDomain
-from tests.unit.bootstrap.test_backing_up import founded
+from tests.unit.bootstrap.test_backing_up import make_data_directory_with_domain
 from tests.unit.persistence.conftest import make_ports
-from tests.unit.persistence.test_keys import new_key
+from tests.unit.persistence.test_keys import make_new_key_change
 
 pytestmark = pytest.mark.slow
 STREAM_KEY = bytes(range(32))
@@ -71,8 +71,8 @@ class Host:
     def __init__(self, folder, loop):
         self.folder, self.run, self.clock, self.events = folder, loop.run, Clock(), []
         self.domain = MemorySlotDomain()
-        self.domain.found()
-        self.data = founded(folder, self.domain)
+        self.domain.install_genesis()
+        self.data = make_data_directory_with_domain(folder, self.domain)
         self.documents = HostDisk(self.data / "domain", public=True)
         publish_data_format_level(self.documents, 4)
         (self.data / "coordinator").mkdir()
@@ -123,7 +123,7 @@ class Host:
 
     def create_pending(self, name):
         self.run(self.ports.fence.allow_writes(self.domain.state.newest_key_id, 1))
-        self.run(self.ports.writer.apply(KeyTransaction((new_key(name, self.domain.state.newest_key_id),))))
+        self.run(self.ports.writer.apply(KeyTransaction((make_new_key_change(name, self.domain.state.newest_key_id),))))
 
     def ship_each(self, *names):
         for name in names:
@@ -259,7 +259,7 @@ def test_a_restore_ends_before_a_segment_that_is_missing_damaged_or_forged(host)
     assert third.name in host.restore()[2].stopped_by
 
 
-def test_a_number_that_somebody_took_is_skipped_and_is_no_evidence(host):
+def test_a_planted_segment_file_is_skipped_and_is_not_evidence_of_a_rollback(host):
     planted = host.stream / format_segment_name(2)
     planted.write_bytes(b"planted")
     (host.stream / format_segment_name(10**16 - 1)).write_bytes(b"planted")
@@ -270,7 +270,7 @@ def test_a_number_that_somebody_took_is_skipped_and_is_no_evidence(host):
     assert (planted.read_bytes(), host.count_lost(), host.restore()[0]) == (b"planted", 0, "ab")
 
 
-def test_a_target_that_was_away_or_lost_segments_is_filled_again(host):
+def test_a_target_that_was_unavailable_or_lost_segments_is_filled_again(host):
     host.ship_each("b")
     host.stream.rename(host.folder / "unmounted")
     host.create("c")
@@ -285,7 +285,7 @@ def test_a_target_that_was_away_or_lost_segments_is_filled_again(host):
     assert (keys, report.stopped_by, host.shipper.needs_full_backup) == ("abc", None, False)
 
 
-def test_a_crash_before_the_progress_is_recorded_is_no_rollback(host):
+def test_a_crash_before_the_progress_is_recorded_is_not_a_rollback(host):
     progress = host.data / "coordinator" / state_files.PROGRESS_FILE
     before = progress.read_bytes()
     host.save_users(b"second")
@@ -349,7 +349,7 @@ def test_new_keys_that_are_never_shipped_need_a_new_full_backup(host, event):
     if event == "dropped":
         host.change_domain(RetireDomainKey(old))
         host.domain.clock.time += host.domain.state.parameters.retirement_ms
-        host.change_domain(DropDomainKey(old, host.domain.offers(old), ()))
+        host.change_domain(DropDomainKey(old, host.domain.collect_proposed_sealing_keys(old), ()))
     else:
         open_users(host.data).save_under_new_key(b"under a new key")
     host.ship()
@@ -375,7 +375,7 @@ def test_an_outage_longer_than_the_journal_needs_a_new_full_backup(host):
     assert (host.restore("newer")[0], host.shipper.needs_full_backup) == ("abcde", False)
 
 
-def test_the_target_is_evidence_against_a_snapshot_and_gives_the_changes_back(host):
+def test_the_target_reveals_a_rollback_to_a_snapshot_and_restores_the_lost_changes(host):
     host.take_snapshot()
     host.ship_each("b", "c")
     history = {path: path.read_bytes() for path in host.list_segments()}
@@ -407,7 +407,7 @@ def test_after_an_accepted_loss_both_histories_can_be_restored(host):
     assert "do not continue this full backup" in report.stopped_by
 
 
-def test_the_target_of_a_removed_host_is_no_evidence(host):
+def test_the_target_of_a_removed_host_is_not_evidence_of_a_rollback(host):
     host.take_snapshot()
     host.ship_each("b")
     host.return_to_snapshot()
@@ -417,7 +417,7 @@ def test_the_target_of_a_removed_host_is_no_evidence(host):
 
 
 @pytest.mark.parametrize("is_changed_again", [False, True])
-def test_users_that_went_back_are_reported_until_the_next_full_backup(host, is_changed_again):
+def test_a_rollback_of_users_is_reported_until_the_next_full_backup(host, is_changed_again):
     host.take_snapshot()
     host.save_users(b"revoked")
     host.ship()
@@ -510,7 +510,7 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
     assert not (host.folder / "restored").exists()
 
 
-def test_a_backup_from_before_it_was_switched_on_cannot_be_continued(host):
+def test_a_backup_from_before_continuous_backup_was_enabled_cannot_be_continued(host):
     continuous.disable_continuous_backup(host.data, as_json=False)
     host.back_up("without")
     with pytest.raises(OperatorError, match="continuous backup was off"):

@@ -19,7 +19,7 @@ from tests.simulators.modules import ModuleDomain, publish
 
 def test_an_update_waits_for_a_module_that_is_behind(tmp_path: Path) -> None:
     """Others have a new domain key already, under which records may be that it cannot open."""
-    domain, disk = ModuleDomain().found(), HostDisk(tmp_path / "domain", public=True)
+    domain, disk = ModuleDomain().install_genesis(), HostDisk(tmp_path / "domain", public=True)
     domain.publish(disk, 0)
     module, address, config = domain.hosts[0], f"unix:{tmp_path}/module", tmp_path / "link.toml"
     offers = {"coordinator": "unix:none", "module-1": address}
@@ -32,7 +32,7 @@ def test_an_update_waits_for_a_module_that_is_behind(tmp_path: Path) -> None:
         listener = await UnixNetwork().listen(address, lambda: ModuleHandler(module.module))
         found.append(await check_module_versions(config))
         token = domain.propose(AddDomainKey())
-        promises = domain.promises(token)
+        promises = domain.collect_install_promises(token)
         publish(disk, 1, token, promises)
         found.append(await check_module_versions(config))
         module.call(Ingest(token, promises))
@@ -45,9 +45,9 @@ def test_an_update_waits_for_a_module_that_is_behind(tmp_path: Path) -> None:
     assert others == ["", "module-1 has version 0 of the domain, and others have 1", ""]
 
 
-def test_an_update_waits_for_a_link_that_reaches_nobody(tmp_path: Path) -> None:
+def test_an_update_waits_for_a_link_that_reaches_no_other_host(tmp_path: Path) -> None:
     """Its own documents may be years old, and others cannot use its module."""
-    domain, config, address = ModuleDomain().found(), tmp_path / "link.toml", f"unix:{tmp_path}/monitoring"
+    domain, config, address = ModuleDomain().install_genesis(), tmp_path / "link.toml", f"unix:{tmp_path}/monitoring"
     domain.publish(HostDisk(tmp_path / "domain", public=True), 0)
     place = ("key", str(tmp_path / "domain"), domain.state.domain.hex(), "127.0.0.1")
     config.write_text(dump(LinkConfiguration(*place, peers=[LinkPeer("b", "b:7601", [])], monitoring=address)))

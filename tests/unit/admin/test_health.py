@@ -51,7 +51,7 @@ def health(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
         (None, ("--live",), ExitStatus.UNREACHABLE, "not running: nobody can be reached at "),
     ],
 )
-def test_the_exit_status_tells_how_a_role_is(
+def test_the_exit_status_reports_the_health_of_a_service(
     health: Callable[..., Any], problem: str | None, options: tuple[str, ...], status: int, output: str
 ) -> None:
     """One that cannot do its job at present is not to be killed for that, so ``--live`` is content with it."""
@@ -60,14 +60,14 @@ def test_the_exit_status_tells_how_a_role_is(
     assert printed.startswith(output)
 
 
-def test_the_json_output_has_the_same(health: Callable[..., Any]) -> None:
+def test_the_json_output_reports_the_same_health(health: Callable[..., Any]) -> None:
     """The whole command line answers as the short way does."""
     status, printed = health("no domain", "--json")
     assert status == ExitStatus.WAITING
     assert json.loads(printed) == {"live": True, "ready": False, "problem": "no domain"}
 
 
-def test_a_configuration_without_a_socket_is_told(
+def test_a_configuration_without_a_socket_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """By the command line, with the next step."""

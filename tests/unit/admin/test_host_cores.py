@@ -23,7 +23,7 @@ def root(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_only_that_line_changes(root: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_only_the_cores_line_changes(root: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Comments and other fields stay. The same number again changes nothing."""
     folder = root / "etc" / "keystead"
     before = {path: path.read_text().splitlines() for path in folder.iterdir()}

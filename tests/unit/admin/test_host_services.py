@@ -31,10 +31,10 @@ from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorPublicKey
 from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate
-from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
-ADA = person("ada")
-LINK = person("host-a", Permission.LINK)
+ADA = make_person("ada")
+LINK = make_person("host-a", Permission.LINK)
 DATABASE = "postgresql://keystead@db.example/keystead?sslmode=require"
 OPTIONS = {
     "storage": ("--object-store", "https://s3.example", "--object-store-credentials", "access-key"),
@@ -75,7 +75,7 @@ def make_host(name: str, *options: str) -> Path:
     return host.root
 
 
-def add(root: Path, service: str, *options: str) -> int:
+def run_add_service(root: Path, service: str, *options: str) -> int:
     return run_cli(["host", "add-service", service, "--root", str(root), *(options or OPTIONS.get(service, ()))])
 
 
@@ -91,7 +91,7 @@ def read_all(root: Path) -> dict[Path, bytes]:
 def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[str]) -> None:
     later = make_host("later")
     for service in services:
-        assert add(later, service) == 0
+        assert run_add_service(later, service) == 0
         Path("1-add-operator.request").unlink(missing_ok=True)
     at_once = make_host("at-once", *(option for service in services for option in INIT_OPTIONS[service]))
     assert read_configurations(later) == read_configurations(at_once)
@@ -108,7 +108,7 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
 ) -> None:
     root = make_host("host")
     capsys.readouterr()
-    assert add(root, service, *OPTIONS[service], "--json", "--output", "request") == 0
+    assert run_add_service(root, service, *OPTIONS[service], "--json", "--output", "request") == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["changes"]["compare"][0]["fingerprint"] in printed.err
     operator = files.read_request(Path("request"))[1].change.operator
@@ -124,22 +124,22 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
 def test_a_repetition_completes_an_interrupted_command_with_the_same_keys(service: str) -> None:
     root = make_host("host")
     shutil.copy(root / "etc/keystead/metrics.toml", "metrics.toml")
-    assert add(root, service) == 0
+    assert run_add_service(root, service) == 0
     complete = read_all(root)
     shutil.copy("metrics.toml", root / "etc/keystead")
     Path("1-add-operator.request").unlink(missing_ok=True)
-    assert add(root, service) == 0
+    assert run_add_service(root, service) == 0
     assert read_all(root) == complete
 
 
-def test_the_edits_of_an_operator_stay() -> None:
+def test_manual_configuration_edits_are_preserved() -> None:
     """A file whose layout cannot be edited by lines is rewritten, and kept beside the new one."""
     folder = make_host("host") / "etc/keystead"
     module, metrics = folder / "module-1.toml", folder / "metrics.toml"
     module.write_text(f'# Our own.\naudit_listen = "unix:/run/own.sock"\n{module.read_text()}')
     metrics.write_text(inline := 'port = 1  # ours\nprocesses = { link = "unix:l" }\n')
     edited = module.read_text()
-    assert add(Path("host"), "events") == 0
+    assert run_add_service(Path("host"), "events") == 0
     assert module.read_text() == edited
     assert tomllib.loads(metrics.read_text())["processes"].keys() == {"link", "events"}
     assert (folder / "metrics.toml.former").read_text() == inline
@@ -150,7 +150,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
     module = root / "etc/keystead/module-1.toml"
     module.write_text(f'key_stores = ["/etc/keystead/other.pub"]\n{module.read_text()}')
     (root / "etc/keystead/key-stores.toml").write_text('proxies = { "xks.example" = "192.0.2.2:443" }\n')
-    assert add(root, "keystores") == 0
+    assert run_add_service(root, "keystores") == 0
     found = read_configurations(root)
     assert found["module-1"]["key_stores"] == ["/etc/keystead/other.pub", "/etc/keystead/keystores.pub"]
     assert found["authentication"]["key_stores"] == ["/etc/keystead/keystores.pub"]
@@ -179,7 +179,7 @@ def test_bad_input_changes_nothing(
 ) -> None:
     root = make_host("host", *OPTIONS["fetcher"])
     before = read_all(root)
-    assert add(root, *arguments) != 0
+    assert run_add_service(root, *arguments) != 0
     assert message in capsys.readouterr().err
     assert read_all(root) == before
 
@@ -191,9 +191,9 @@ def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pyte
     text = front_end.read_text().replace(str(production.CERTIFICATE_FILE), certificate)
     front_end.write_text(text.replace(str(production.CERTIFICATE_KEY_FILE), key))
     for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
-        assert add(root, "identity", *options) == ExitStatus.USAGE
+        assert run_add_service(root, "identity", *options) == ExitStatus.USAGE
         assert "could impersonate the identity service" in capsys.readouterr().err
-    assert add(root, "kmip", "--kmip-tls-cert", certificate, "--kmip-tls-key", key) == ExitStatus.USAGE
+    assert run_add_service(root, "kmip", "--kmip-tls-cert", certificate, "--kmip-tls-key", key) == ExitStatus.USAGE
     assert "the kmip service must not share the front end's TLS key" in capsys.readouterr().err
 
 

@@ -11,7 +11,7 @@ from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import publish_data_format_level
 
-OLD = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
+OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
 OLD_UNITS = [
     f"keystead-{name}.service"
     for name in ("audit", "authentication", "coordinator", "cryptography", "device@", "module@")
@@ -26,7 +26,7 @@ keystead-authentication.service loaded active running Keystead authentication se
 keystead-coordinator.service loaded active running Keystead coordinator
 keystead.target loaded active active Keystead: every role of this host
 """
-IN_ORDER = ["coordinator", "authentication", "audit", "cryptography", "module@1", "device@2", "module@2"]
+UPGRADE_ORDER = ["coordinator", "authentication", "audit", "cryptography", "module@1", "device@2", "module@2"]
 
 
 @pytest.fixture
@@ -58,34 +58,36 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     (tmp_path / "program").write_text("")
     (tmp_path / "units").mkdir()
     for name in OLD_UNITS:
-        (tmp_path / "units" / name).write_text(OLD.replace("/opt/keystead/bin/keystead", str(tmp_path / "program")))
+        (tmp_path / "units" / name).write_text(
+            OLD_UNIT_TEXT.replace("/opt/keystead/bin/keystead", str(tmp_path / "program"))
+        )
     (tmp_path / "keystead").symlink_to("somewhere")
     return ran
 
 
-def restarted(commands: list[str]) -> list[str]:
+def list_restarted_services(commands: list[str]) -> list[str]:
     """Return the roles that were restarted, in order."""
     return [one.removeprefix("systemctl restart keystead-")[:-8] for one in commands if "restart" in one]
 
 
-def test_roles_are_upgraded_in_order_and_back_in_the_reverse_one(commands: list[str], tmp_path: Path) -> None:
+def test_services_are_upgraded_in_order_and_rolled_back_in_reverse_order(commands: list[str], tmp_path: Path) -> None:
     """Each device right before its module, and the former units are as they were."""
     before = (tmp_path / "units" / "keystead-coordinator.service").read_text()
     for _ in range(2):  # an interrupted upgrade is repeated
         commands.clear()
         host_upgrade.upgrade_host(back=False, as_json=True)
-        assert restarted(commands) == IN_ORDER
+        assert list_restarted_services(commands) == UPGRADE_ORDER
     assert (tmp_path / "units" / "keystead-link.service").exists()
     assert (tmp_path / "keystead").readlink().name == "keystead"
     commands.clear()
     host_upgrade.upgrade_host(back=True, as_json=True)
-    assert restarted(commands) == IN_ORDER[::-1]
+    assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
     assert {path.name: path.read_text() for path in (tmp_path / "units").iterdir()} == dict.fromkeys(OLD_UNITS, before)
     assert (tmp_path / "keystead").readlink() == tmp_path / "program"
 
 
 @pytest.mark.usefixtures("commands")
-def test_the_way_back_keeps_the_safe_patroni(tmp_path: Path) -> None:
+def test_a_rollback_keeps_the_safe_patroni(tmp_path: Path) -> None:
     unit = tmp_path / "units" / "keystead-database-server.service"
     unit.write_text("[Service]\nExecStart=/usr/bin/patroni patroni.yml\n")
     for back in (False, True):
@@ -93,28 +95,30 @@ def test_the_way_back_keeps_the_safe_patroni(tmp_path: Path) -> None:
         assert "/opt/keystead-patroni" in unit.read_text()
 
 
-def test_roles_that_the_older_version_lacks_are_stopped(commands: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_services_that_the_older_version_lacks_are_stopped(
+    commands: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """They have no unit any more that could be restarted."""
     host_upgrade.upgrade_host(back=False, as_json=True)
     monkeypatch.setattr(sys.modules[__name__], "RUNNING", f"{RUNNING}keystead-events.service loaded active running\n")
     commands.clear()
     host_upgrade.upgrade_host(back=True, as_json=True)
     assert "systemctl stop keystead-events.service" in commands
-    assert restarted(commands) == IN_ORDER[::-1]
+    assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
 
 
-def test_there_is_no_way_back_after_the_upgrade_was_finished(commands: list[str], tmp_path: Path) -> None:
+def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[str], tmp_path: Path) -> None:
     """The older version could not read what was stored since."""
     host_upgrade.upgrade_host(back=False, as_json=True)
     commands.clear()
     publish_data_format_level(HostDisk(tmp_path / "domain"), MAX_SUPPORTED_FORMAT_LEVEL)
     with pytest.raises(ForbiddenError, match="the upgrade was finished"):
         host_upgrade.upgrade_host(back=True, as_json=True)
-    assert restarted(commands) == []
+    assert list_restarted_services(commands) == []
     assert (tmp_path / "units" / "keystead-events.service").exists()
 
 
-def test_a_way_back_is_complete_or_not_there(
+def test_a_rollback_is_rejected_if_saving_the_old_units_was_interrupted(
     commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would remove the units that were not kept yet."""
@@ -131,12 +135,12 @@ def test_a_way_back_is_complete_or_not_there(
     monkeypatch.setattr(systemd_units, "write_public_file", write)
     with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
         host_upgrade.upgrade_host(back=True, as_json=True)
-    assert restarted(commands) == []
+    assert list_restarted_services(commands) == []
     host_upgrade.upgrade_host(back=False, as_json=True)
     assert sorted(path.name for path in (tmp_path / "former").iterdir()) == OLD_UNITS
 
 
-def test_a_repeated_upgrade_stops_at_the_role_that_it_broke(
+def test_a_repeated_upgrade_stops_at_the_service_that_it_broke(
     commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the next modules would end too. One that was not ready before the upgrade holds up nothing."""
@@ -151,14 +155,14 @@ def test_a_repeated_upgrade_stops_at_the_role_that_it_broke(
     for _ in range(2):
         with pytest.raises(UnreachableError, match="module@1"):
             host_upgrade.upgrade_host(back=False, as_json=True)
-        assert restarted(commands)[-1] == "module@1"
+        assert list_restarted_services(commands)[-1] == "module@1"
     monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())
     host_upgrade.upgrade_host(back=True, as_json=True)
     assert not (tmp_path / "upgrade.json").exists()
 
 
 @pytest.mark.usefixtures("commands")
-def test_there_is_no_way_back_before_an_upgrade() -> None:
+def test_a_rollback_is_rejected_before_an_upgrade() -> None:
     """Nothing is restarted."""
     with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
         host_upgrade.upgrade_host(back=True, as_json=True)

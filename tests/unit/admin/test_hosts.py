@@ -20,19 +20,19 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.parties import Parties, make_quorum_rule, member, person
+from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
 
-ADA = person("ada")
-NEW = member("host-b-module-1")
-ROLES = ("coordinator", "authentication", "cryptography", "link")
+ADA = make_person("ada")
+NEW_MEMBER = make_domain_member("host-b-module-1")
+SERVICE_NAMES = ("coordinator", "authentication", "cryptography", "link")
 
 
-def keys(whose: str) -> Mapping[str, str]:
+def make_service_public_keys(whose: str) -> Mapping[str, str]:
     """Return public keys for the services of a host."""
     return {
         role: OperatorKey.generate(SeededRandomness(0, f"{whose} {role}"), role).public_key.to_line(role)
-        for role in ROLES
+        for role in SERVICE_NAMES
     }
 
 
@@ -48,29 +48,33 @@ def data(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def application(data: Path) -> Path:
+def join_request_file(data: Path) -> Path:
     """Return the application of an honest host."""
     domain = DataDirectory(data).read_installation()
     assert domain is not None
     host = PeerHost("host-b", "192.0.2.2:7601", ["module-1"])
     file = data.parent / "application.json"
-    file.write_bytes(msgspec.json.encode(join_hosts.HostJoinRequest(domain.domain, host, NEW, dict(keys("host-b")))))
+    file.write_bytes(
+        msgspec.json.encode(
+            join_hosts.HostJoinRequest(domain.domain, host, NEW_MEMBER, dict(make_service_public_keys("host-b")))
+        )
+    )
     return file
 
 
-def changed(file: Path, **parts: Any) -> Path:
+def edit_join_request(file: Path, **parts: Any) -> Path:
     """Replace parts of an application."""
     file.write_text(json.dumps(json.loads(file.read_text()) | parts))
     return file
 
 
-def test_keys_that_were_replaced_on_the_way_are_noticed(
-    data: Path, application: Path, capsys: pytest.CaptureFixture[str]
+def test_keys_replaced_in_transit_are_detected(
+    data: Path, join_request_file: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The request, and whoever signs it, show another fingerprint than the host did."""
-    printed = compute_host_fingerprint(join_hosts.read_join_request(application)[1])
+    printed = compute_host_fingerprint(join_hosts.read_join_request(join_request_file)[1])
     request = ("domain", "request", "--data", str(data), "--output", str(data.parent / "one.request"), "--json")
-    adding = ("add-host", str(application))
+    adding = ("add-host", str(join_request_file))
     assert run_cli([*request, "--fingerprint", printed, *adding]) == ExitStatus.DONE
     (shown,) = json.loads(capsys.readouterr().out)["changes"]["compare"]
     assert shown["fingerprint"] == printed
@@ -80,7 +84,11 @@ def test_keys_that_were_replaced_on_the_way_are_noticed(
     )
     assert printed in capsys.readouterr().err
 
-    changed(application, operators=keys("host-b") | {"authentication": keys("eve")["authentication"]})
+    edit_join_request(
+        join_request_file,
+        operators=make_service_public_keys("host-b")
+        | {"authentication": make_service_public_keys("eve")["authentication"]},
+    )
     (data.parent / "one.request").unlink()
     assert run_cli([*request, "--fingerprint", printed, *adding]) == ExitStatus.REFUSED
     assert "does not have the expected fingerprint" in capsys.readouterr().err
@@ -90,33 +98,37 @@ def test_keys_that_were_replaced_on_the_way_are_noticed(
     assert shown["fingerprint"] != printed
 
 
-def test_the_module_alone_is_not_enough(data: Path, application: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_module_fingerprint_is_not_accepted_as_the_host_fingerprint(
+    data: Path, join_request_file: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Version 0.2 printed its fingerprint, which says nothing about the services."""
-    printed = compute_module_fingerprint(NEW.identity, NEW.sealing, NEW.slot)
-    request = ["domain", "request", "--data", str(data), "--fingerprint", printed, "add-host", str(application)]
+    printed = compute_module_fingerprint(NEW_MEMBER.identity, NEW_MEMBER.sealing, NEW_MEMBER.slot)
+    request = ["domain", "request", "--data", str(data), "--fingerprint", printed, "add-host", str(join_request_file)]
     assert run_cli(request) == ExitStatus.REFUSED
-    assert compute_host_fingerprint(join_hosts.read_join_request(application)[1]) in capsys.readouterr().err
+    assert compute_host_fingerprint(join_hosts.read_join_request(join_request_file)[1]) in capsys.readouterr().err
 
 
-def test_a_person_compares_before_signing(
-    data: Path, application: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_an_operator_must_confirm_the_fingerprint_before_signing(
+    data: Path, join_request_file: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Whoever signs at once, and at a terminal, is asked."""
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("sys.stdin.readline", lambda: "no\n")
     request = ["domain", "request", "--data", str(data), "--sign-with", str(data.parent / "ada")]
-    assert run_cli([*request, "add-host", str(application)]) == ExitStatus.REFUSED
+    assert run_cli([*request, "add-host", str(join_request_file)]) == ExitStatus.REFUSED
     printed = capsys.readouterr().err
-    assert compute_host_fingerprint(join_hosts.read_join_request(application)[1]) in printed
+    assert compute_host_fingerprint(join_hosts.read_join_request(join_request_file)[1]) in printed
     assert "nothing was signed" in printed
 
 
 @pytest.mark.parametrize(
     "host", [{"name": "host-a"}, {"modules": ["coordinator"]}, {"modules": ["module-1", "module-2"]}, {"modules": []}]
 )
-def test_an_application_names_its_own_host(application: Path, host: Mapping[str, Any]) -> None:
+def test_a_join_request_cannot_claim_another_host_or_other_modules(
+    join_request_file: Path, host: Mapping[str, Any]
+) -> None:
     """It cannot take the place of another one, or claim more modules than the quorum approves."""
-    file = changed(application, host=json.loads(application.read_text())["host"] | host)
+    file = edit_join_request(join_request_file, host=json.loads(join_request_file.read_text())["host"] | host)
     with pytest.raises(ForbiddenError, match="module names in the join request"):
         join_hosts.read_join_request(file)
 

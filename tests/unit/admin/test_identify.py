@@ -18,7 +18,7 @@ def identity() -> PublicIdentity:
     return PublicIdentity(public.ed25519, public.mldsa65, one.sealing.public_key, one.slot, one.fingerprint)
 
 
-def test_a_module_is_known_by_its_keys(identity: PublicIdentity) -> None:
+def test_the_fingerprint_of_a_module_is_computed_from_its_keys(identity: PublicIdentity) -> None:
     """The computed fingerprint equals the one in the module's log."""
     assert _verify_fingerprint(identity) == identity.fingerprint
 
@@ -33,7 +33,7 @@ def test_a_module_is_known_by_its_keys(identity: PublicIdentity) -> None:
     ],
     ids=lambda shown: next(iter(shown)),
 )
-def test_whoever_shows_other_keys_under_a_known_fingerprint_is_refused(
+def test_keys_that_do_not_match_the_claimed_fingerprint_are_rejected(
     identity: PublicIdentity, shown: dict[str, object]
 ) -> None:
     """Otherwise an operator could confirm the wrong module."""
@@ -41,7 +41,7 @@ def test_whoever_shows_other_keys_under_a_known_fingerprint_is_refused(
         _verify_fingerprint(msgspec.structs.replace(identity, **shown))
 
 
-def test_another_answer_is_no_identity() -> None:
+def test_a_response_that_is_not_an_identity_is_rejected() -> None:
     """Another answer is refused."""
     with pytest.raises(FormatError, match="unexpected response"):
         _verify_fingerprint(GenesisSignatureResponse(b"signature"))

@@ -53,10 +53,10 @@ from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.certificates import create_localhost_certificate
-from tests.simulators.parties import member, person
+from tests.simulators.parties import make_domain_member, make_person
 
-DECIDED = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
-FILES = {
+INSTALLATION_RECORD = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
+FILE_MODES = {
     "module-1/module.sealed": 0o600,
     "module-1/audit/1.log": 0o600,
     "module-4/module.sealed": 0o600,
@@ -78,16 +78,16 @@ def root(tmp_path: Path) -> Path:
     directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY)
     directory.prepare()
     directory.begin_initialization()
-    for name in (*FILES, "operator/operator_key", "repository.sqlite", "repository.sqlite-wal"):
+    for name in (*FILE_MODES, "operator/operator_key", "repository.sqlite", "repository.sqlite-wal"):
         (directory.path / name).parent.mkdir(parents=True, exist_ok=True)
         (directory.path / name).write_text(name)
     write_module_list(directory.path, ["module-1", "module-4"])
     write_credentials(directory.path, RootCredentials("AKIAEXAMPLE", "a secret"))
-    directory.complete_initialization(DECIDED)
+    directory.complete_initialization(INSTALLATION_RECORD)
     return tmp_path / "root"
 
 
-def options(root: Path, /, **changed: Any) -> HostOptions:
+def make_host_options(root: Path, /, **changed: Any) -> HostOptions:
     """Return options with these changes."""
     chosen: dict[str, Any] = {
         "layout": DeploymentLayout.SYSTEMD,
@@ -107,51 +107,51 @@ def options(root: Path, /, **changed: Any) -> HostOptions:
     return HostOptions(**chosen | changed)
 
 
-def init(root: Path, /, *, as_json: bool = True, **changed: Any) -> int:
+def run_init(root: Path, /, *, as_json: bool = True, **changed: Any) -> int:
     """Run the command with these options."""
     operator_key = changed.pop("operator_key", root.parent / "operator_key")
     credentials = changed.pop("credentials", None)
-    return initialize_host(options(root, **changed), [operator_key], credentials, as_json=as_json)
+    return initialize_host(make_host_options(root, **changed), [operator_key], credentials, as_json=as_json)
 
 
-def mode(path: Path) -> int:
+def read_file_mode(path: Path) -> int:
     """Return the permissions of a file."""
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_each_role_gets_its_own_files(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_service_gets_its_own_files(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The database may be written by a group. The operator's key is in none of the directories."""
-    assert init(root) == 0
+    assert run_init(root) == 0
     state = root / "var" / "lib" / "keystead"
-    assert {name: mode(state / name) for name in FILES} == FILES
+    assert {name: read_file_mode(state / name) for name in FILE_MODES} == FILE_MODES
     shared = {"domain": 0o2775, "repository": 0o2770}
-    folders = {path.name: mode(path) for path in state.iterdir() if path.is_dir() and path.name != "run"}
+    folders = {path.name: read_file_mode(path) for path in state.iterdir() if path.is_dir() and path.name != "run"}
     assert folders == shared | dict.fromkeys(
         ("module-1", "module-4", "coordinator", "authentication", "cryptography"), 0o700
     )
-    assert mode(state / "repository" / "keystead.sqlite-wal") == 0o660
+    assert read_file_mode(state / "repository" / "keystead.sqlite-wal") == 0o660
     assert (root.parent / "operator_key").read_text() == "operator/operator_key"
-    assert mode(root.parent / "operator_key") == 0o600
+    assert read_file_mode(root.parent / "operator_key") == 0o600
     report = json.loads(capsys.readouterr().out)
     assert (report["access_key_id"], report["secret_access_key"]) == ("AKIAEXAMPLE", "a secret")
 
 
 def test_the_configuration_names_what_was_moved(root: Path) -> None:
     """Also the modules that a restored installation had."""
-    init(root)
+    run_init(root)
     folder = root / "etc" / "keystead"
     assert load(folder / "module-4.toml", ModuleConfiguration).strict
     coordinator = load(folder / "coordinator.toml", CoordinatorConfiguration)
     assert coordinator.modules == [f"unix:/run/keystead/module-{number}/socket" for number in (1, 4)]
-    assert coordinator.domain == DECIDED.domain
-    assert load(folder / "cryptography.toml", CryptographyConfiguration).regions[0].region == DECIDED.region
+    assert coordinator.domain == INSTALLATION_RECORD.domain
+    assert load(folder / "cryptography.toml", CryptographyConfiguration).regions[0].region == INSTALLATION_RECORD.region
 
 
 def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     """They find the domain, the modules and the database there, but ``keystead up`` stays away."""
-    init(root)
+    run_init(root)
     state = root / "var" / "lib" / "keystead"
-    assert DataDirectory(state).read_installation() == DECIDED
+    assert DataDirectory(state).read_installation() == INSTALLATION_RECORD
     assert read_module_list(state) == ("module-1", "module-4")
     assert (state / "run" / "module-4.sock").readlink() == Path("/run/keystead/module-4/socket")
     assert (state / "repository.sqlite").read_text() == "repository.sqlite"
@@ -161,19 +161,19 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
         move_repository("postgresql://localhost/keys", state, as_json=True)
 
 
-def test_a_second_time_changes_nothing(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_second_run_changes_nothing(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The access key is not shown again, and another region is refused."""
-    init(root)
+    run_init(root)
     edited = root / "etc" / "keystead" / "module-1.toml"
     edited.write_text("edited")
     capsys.readouterr()
-    assert init(root, as_json=False) == 0
+    assert run_init(root, as_json=False) == 0
     shown = capsys.readouterr()
     assert "no key and no setting was changed" in shown.err
     assert "a secret" not in shown.out + shown.err
     assert edited.read_text() == "edited"
     with pytest.raises(ForbiddenError, match="region eu-central-1"):
-        init(root, region="us-east-1")
+        run_init(root, region="us-east-1")
 
 
 def test_an_interrupted_command_is_continued(root: Path) -> None:
@@ -183,20 +183,20 @@ def test_an_interrupted_command_is_continued(root: Path) -> None:
     (state / "cryptography" / "operator_key").write_text("somebody else's")
     for _ in range(2):
         with pytest.raises(ForbiddenError, match="already has a file"):
-            init(root)
+            run_init(root)
         assert not (state / "installation.toml").exists()
     (state / "cryptography" / "operator_key").unlink()
-    assert init(root) == 0
-    assert {name: (state / name).read_text() for name in FILES} == {name: name for name in FILES}
+    assert run_init(root) == 0
+    assert {name: (state / name).read_text() for name in FILE_MODES} == {name: name for name in FILE_MODES}
     assert not (state / INSTALL_STAGING_DIRECTORY).exists()
 
 
 def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """AWS clients read it, and nothing else has the secret."""
     target = root.parent / "credentials"
-    init(root, as_json=False, credentials=target)
+    run_init(root, as_json=False, credentials=target)
     assert "aws_secret_access_key = a secret\n" in target.read_text()
-    assert mode(target) == 0o600
+    assert read_file_mode(target) == 0o600
     shown = capsys.readouterr()
     assert "a secret" not in shown.out + shown.err
 
@@ -208,15 +208,15 @@ def test_files_of_another_installation_are_left_alone(root: Path, place: str) ->
     (root / place).parent.mkdir(parents=True, exist_ok=True)
     (root / place).write_text("")
     with pytest.raises(ForbiddenError, match="another installation"):
-        init(root)
+        run_init(root)
     assert not (root.parent / "operator_key").exists()
 
 
-def test_a_host_without_the_users_is_told_how_to_get_them(root: Path) -> None:
+def test_missing_system_users_are_reported_with_how_to_create_them(root: Path) -> None:
     """Before anything is moved."""
     (root / "etc" / "passwd").write_text("root:x:0:0:root:/root:/bin/sh\n")
     with pytest.raises(NotFoundError, match="keystead-module") as refused:
-        init(root)
+        run_init(root)
     assert "systemd-sysusers" in refused.value.next_step
     assert (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "module-1" / "module.sealed").exists()
 
@@ -225,7 +225,7 @@ def test_the_certificate_is_read_where_the_front_end_will_find_it(root: Path) ->
     """The endpoint has a name from the certificate."""
     create_localhost_certificate(root / "etc")
     certificate, key = Path("/etc/certificate.pem"), Path("/etc/key.pem")
-    init(root, host="0.0.0.0", port=443, tls_cert=certificate, tls_key=key)  # noqa: S104 - not started
+    run_init(root, host="0.0.0.0", port=443, tls_cert=certificate, tls_key=key)  # noqa: S104 - not started
     configuration = load(root / "etc" / "keystead" / "cryptography.toml", CryptographyConfiguration)
     assert (configuration.port, configuration.tls_cert, configuration.tls_key) == (443, str(certificate), str(key))
     endpoint = json.loads((root / "var" / "lib" / "keystead" / "run" / "endpoint.json").read_text())
@@ -235,20 +235,20 @@ def test_the_certificate_is_read_where_the_front_end_will_find_it(root: Path) ->
 def test_a_certificate_can_be_made(root: Path) -> None:
     """Clients trust it as it is; only the front end can read its key."""
     names = ("localhost", "127.0.0.1")
-    init(root, host="0.0.0.0", tls_names=names)  # noqa: S104 - not started
+    run_init(root, host="0.0.0.0", tls_names=names)  # noqa: S104 - not started
     configuration = load(root / "etc" / "keystead" / "cryptography.toml", CryptographyConfiguration)
     certificate, key = (root / str(one).removeprefix("/") for one in (configuration.tls_cert, configuration.tls_key))
-    assert (mode(certificate), mode(key)) == (0o644, 0o600)
+    assert (read_file_mode(certificate), read_file_mode(key)) == (0o644, 0o600)
     context = ReloadableCertificate(str(certificate), str(key)).context
     trusting = ssl.create_default_context(cafile=str(certificate))
     trusting.verify_flags |= ssl.VERIFY_X509_STRICT
-    shake_hands(context, trusting, "localhost")
-    shake_hands(context, trusting, "127.0.0.1")
+    perform_tls_handshake(context, trusting, "localhost")
+    perform_tls_handshake(context, trusting, "127.0.0.1")
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(context, trusting, "example.org")
+        perform_tls_handshake(context, trusting, "example.org")
 
 
-def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, host: str) -> None:
+def perform_tls_handshake(server: ssl.SSLContext, client: ssl.SSLContext, host: str) -> None:
     """Perform a TLS handshake in memory."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = (
@@ -267,7 +267,7 @@ def test_the_password_of_the_database_is_read_back(tmp_path: Path, password: str
     (tmp_path / "password").write_text(f"{password}\n")
     write_database_password(tmp_path, tmp_path / "password", ["coordinator"])
     file = tmp_path / "coordinator" / "pgpass"
-    assert mode(file) == 0o600
+    assert read_file_mode(file) == 0o600
     found = connect_utils._read_password_from_pgpass(  # noqa: SLF001 - there is no public way
         passfile=file, hosts=["db.example"], ports=[5432], database="keystead", user="keystead"
     )
@@ -285,24 +285,24 @@ def test_an_interruption_after_the_move_to_a_database_can_be_repeated(
             raise ForbiddenError("the database has other keys", "")
 
     def move(*_: object) -> None:
-        found.append(DomainId(bytes.fromhex(DECIDED.domain)))
+        found.append(DomainId(bytes.fromhex(INSTALLATION_RECORD.domain)))
         raise KeyboardInterrupt
 
     monkeypatch.setattr(preflight, "require_usable_database", require_usable)
     monkeypatch.setattr(sqlite, "upgrade", lambda _: None)
     monkeypatch.setattr(DEPLOYMENT_TARGETS[DeploymentLayout.SYSTEMD], "move_database", move)
     database = "postgresql://keystead@127.0.0.1/keystead"
-    found.append(DomainId(bytes.fromhex(DECIDED.domain)))
+    found.append(DomainId(bytes.fromhex(INSTALLATION_RECORD.domain)))
     for _ in range(2):
         with pytest.raises(ForbiddenError, match="other keys"):
-            init(root, database=database)
+            run_init(root, database=database)
     found.clear()
     with pytest.raises(KeyboardInterrupt):
-        init(root, database=database)
-    assert init(root, database=database) == 0
+        run_init(root, database=database)
+    assert run_init(root, database=database) == 0
 
 
-def test_keys_are_not_left_behind(tmp_path: Path) -> None:
+def test_a_repository_with_keys_must_be_moved_to_the_database_first(tmp_path: Path) -> None:
     """Pods begin with an empty database, so a repository that has keys must be moved there first."""
     with closing(sqlite3.connect(tmp_path / "keys")) as connection:
         connection.execute("CREATE TABLE keys (key_id)")
@@ -323,8 +323,12 @@ def test_containers_get_directories_for_their_sockets(root: Path) -> None:
     create_runtime_directories(root, settings, accounts)
     assert not (root / "run" / "keystead" / "kmip").exists()
     create_runtime_directories(root, msgspec.structs.replace(settings, kmip=TlsServerSettings(port=5696)), accounts)
-    assert mode(root / "run" / "keystead" / "kmip") == 0o710
-    assert mode(root / "run" / "keystead" / "module-1") == mode(root / "run" / "keystead" / "coordinator") == 0o710
+    assert read_file_mode(root / "run" / "keystead" / "kmip") == 0o710
+    assert (
+        read_file_mode(root / "run" / "keystead" / "module-1")
+        == read_file_mode(root / "run" / "keystead" / "coordinator")
+        == 0o710
+    )
 
 
 @pytest.mark.parametrize(
@@ -350,33 +354,37 @@ def test_containers_get_directories_for_their_sockets(root: Path) -> None:
     ],
     ids=str,
 )
-def test_options_that_no_role_could_use_are_refused_first(
+def test_options_that_no_service_could_use_are_rejected_first(
     root: Path, changed: dict[str, Any], kind: type[OperatorError]
 ) -> None:
     """Nothing is moved, and no key is created."""
     with pytest.raises(kind) as refused:
-        init(root, **changed)
+        run_init(root, **changed)
     assert "secret" not in str(refused.value)
     assert not (root / "etc" / "keystead").exists()
 
 
-def test_no_host_joins_the_pods_of_a_chart(root: Path) -> None:
+def test_a_host_cannot_join_a_kubernetes_installation(root: Path) -> None:
     """Their links are in the domain from the start."""
     invitation: Any = None
     with pytest.raises(UsageError, match="cannot join a Kubernetes installation"):
-        join_domain(options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True)
+        join_domain(
+            make_host_options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True
+        )
 
 
 def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """People compare it later, when the output of the first call is gone."""
-    init(root)
+    run_init(root)
     host = PeerHost("host-b", "host-b.example:7601", ["module-1"])
-    key = person("host-b", Permission.LINK).key.public_key.to_line("host-b")
-    application = HostJoinRequest(DECIDED.domain, host, member("host-b-module-1"), {"link": key})
+    key = make_person("host-b", Permission.LINK).key.public_key.to_line("host-b")
+    application = HostJoinRequest(
+        INSTALLATION_RECORD.domain, host, make_domain_member("host-b-module-1"), {"link": key}
+    )
     (root / "var" / "lib" / "keystead" / JOIN_REQUEST_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
     invitation: Any = None
-    assert join_domain(options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
+    assert join_domain(make_host_options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["host_fingerprint"] == compute_host_fingerprint(application.build_change())
     assert compute_host_fingerprint(application.build_change()) in printed.err
@@ -385,7 +393,7 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
 def test_the_operator_key_is_kept_apart(root: Path) -> None:
     """It would be in backups otherwise, and on the same disk."""
     with pytest.raises(UsageError, match="inside the services' state directory"):
-        init(root, operator_key=root / "var" / "lib" / "keystead" / "operator_key")
+        run_init(root, operator_key=root / "var" / "lib" / "keystead" / "operator_key")
 
 
 def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
@@ -396,23 +404,23 @@ def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
     state = root / "var" / "lib" / "keystead"
     write_hsm_configuration(state / INSTALL_STAGING_DIRECTORY / "module-4", device)
     with pytest.raises(ForbiddenError, match="container images do not include the HSM library"):
-        init(root, layout=DeploymentLayout.CONTAINERS)
-    init(root)
+        run_init(root, layout=DeploymentLayout.CONTAINERS)
+    run_init(root)
     configured = load(root / "etc" / "keystead" / "device-4.toml", DeviceConfiguration)
     assert (configured.token, configured.domain_keys) == ("a token", True)
-    for name, content in ((configured.pin_file, "1234"), (configured.domain_file, DECIDED.domain)):
+    for name, content in ((configured.pin_file, "1234"), (configured.domain_file, INSTALLATION_RECORD.domain)):
         file = root / name.removeprefix("/")
-        assert (file.read_text(), mode(file), file.parent) == (content, 0o600, state / "device-4")
+        assert (file.read_text(), read_file_mode(file), file.parent) == (content, 0o600, state / "device-4")
     module = load(root / "etc" / "keystead" / "module-4.toml", ModuleConfiguration)
     assert (module.root_slot, module.device) == ("pkcs11", configured.listen)
     assert load(root / "etc" / "keystead" / "module-1.toml", ModuleConfiguration).root_slot == "file"
 
 
 @pytest.mark.parametrize(("layout", "number"), [(DeploymentLayout.CONTAINERS, 2), (DeploymentLayout.SYSTEMD, 1)])
-def test_devices_are_refused_that_no_service_could_use(root: Path, layout: DeploymentLayout, number: int) -> None:
+def test_devices_that_no_service_could_use_are_rejected(root: Path, layout: DeploymentLayout, number: int) -> None:
     """The images have no library of a manufacturer, and each module needs its own device."""
     with pytest.raises(UsageError) as refused:
-        init(root, layout=layout, devices=(root / "device.toml",) * number)
+        run_init(root, layout=layout, devices=(root / "device.toml",) * number)
     assert "--device" in refused.value.next_step
 
 
@@ -423,12 +431,12 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
     key.parent.mkdir()
     key.write_text("its key")
     store = ObjectStoreAccess("https://s3.example", tmp_path / "access")
-    init(root, object_store=store, tls_names=("keys.example",))
+    run_init(root, object_store=store, tls_names=("keys.example",))
     found = load(root / "etc" / "keystead" / "storage.toml", StorageConfiguration)
     assert (found.object_store, found.domain_name, found.port) == ("https://s3.example", "keys.example", 7680)
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.object_store_credentials, found.tls_key or ""):
-        assert mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
+        assert read_file_mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
     ReloadableCertificate(str(root / "etc" / "keystead" / "tls.pem"), str(state / "storage" / "tls.key"))
     reached = json.loads((state / "run" / "endpoint.json").read_text())
     assert reached["storage"] == "https://keys.example:7680"
@@ -436,13 +444,17 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
 
 def test_an_identity_service_is_set_up_on_request(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The front end cannot read the key of its certificate. A domain that was founded without it has to list it."""
-    init(root, identity=True, tls_names=("keys.example",), identity_names=("keys.example:7690",))
+    run_init(root, identity=True, tls_names=("keys.example",), identity_names=("keys.example:7690",))
     found = load(root / "etc" / "keystead" / "identity.toml", IdentityConfiguration)
     assert found.names == ["keys.example:7690"]
-    assert (found.port, found.tls_cert, found.domain) == (7690, "/etc/keystead/identity.pem", DECIDED.domain)
+    assert (found.port, found.tls_cert, found.domain) == (
+        7690,
+        "/etc/keystead/identity.pem",
+        INSTALLATION_RECORD.domain,
+    )
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.tls_key or ""):
-        assert mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
+        assert read_file_mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
     ReloadableCertificate(str(root / "etc" / "keystead" / "identity.pem"), str(state / "identity" / "tls.key"))
     assert (state / "identity" / "tls.key").read_bytes() != (state / "cryptography" / "tls.key").read_bytes()
     reached = json.loads((state / "run" / "endpoint.json").read_text())
@@ -461,8 +473,8 @@ def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
         {"identity_tls_cert": certificate},
     ):
         with pytest.raises(UsageError, match=r"impersonate|certificate and its key"):
-            init(root, identity=True, **given)
-    assert init(root, identity=True, identity_tls_cert=certificate, identity_tls_key=key) == 0
+            run_init(root, identity=True, **given)
+    assert run_init(root, identity=True, identity_tls_cert=certificate, identity_tls_key=key) == 0
 
 
 @pytest.mark.parametrize(
@@ -481,7 +493,7 @@ def test_a_storage_service_that_could_not_work_is_refused_first(
     """Before anything is moved."""
     (tmp_path / "access").write_text(content)
     with pytest.raises(OperatorError, match=message):
-        init(root, object_store=ObjectStoreAccess(url, tmp_path / "access"), **changed)
+        run_init(root, object_store=ObjectStoreAccess(url, tmp_path / "access"), **changed)
     assert not (root / "etc" / "keystead").exists()
 
 
@@ -498,7 +510,7 @@ def test_stored_objects_are_not_thrown_away(root: Path) -> None:
     objects = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "object-store" / "objects"
     objects.mkdir(parents=True)
     with pytest.raises(ForbiddenError, match="would be lost"):
-        init(root)
+        run_init(root)
     assert objects.exists()
     assert not (root / "etc" / "keystead").exists()
 
@@ -507,7 +519,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     """Its unit may write to the directory; modules trust its key."""
     place = tmp_path / "an archive"
     place.mkdir()
-    init(root, audit_archives=(str(place), "syslog+tls://logs.example"), audit_keep=7)
+    run_init(root, audit_archives=(str(place), "syslog+tls://logs.example"), audit_keep=7)
     folder = root / "etc" / "keystead"
     assert load(folder / "audit.toml", AuditConfiguration).destinations == [str(place), "syslog+tls://logs.example"]
     module = load(folder / "module-4.toml", ModuleConfiguration)
@@ -539,16 +551,16 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
 def test_an_archive_that_cannot_be_used_is_refused_first(root: Path, changed: dict[str, Any], message: str) -> None:
     """Before anything is moved."""
     with pytest.raises(UsageError) as refused:
-        init(root, **changed)
+        run_init(root, **changed)
     assert message in f"{refused.value} {refused.value.next_step}"
     assert not (root / "etc" / "keystead").exists()
 
 
-def test_a_host_for_others_gets_a_key_for_its_link(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_named_host_gets_a_key_for_its_link(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Which the domain of existing data does not list yet: the command that asks for it is named."""
-    init(root, name="host-a")
+    run_init(root, name="host-a")
     key = root / "var" / "lib" / "keystead" / "link" / "operator_key"
-    assert mode(key) == 0o600
+    assert read_file_mode(key) == 0o600
     following = json.loads(capsys.readouterr().out)["next"]
     assert "add-operator host-a /var/lib/keystead/link/operator_key.pub --permission link" in following[-1]
 
@@ -557,7 +569,7 @@ def test_data_that_was_in_production_needs_no_access_key(root: Path, capsys: pyt
     """Only the register of principals has it there, and backups have what is there."""
     (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "credentials").unlink()
     (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "operator" / "operator_key").unlink()
-    assert init(root, as_json=False, credentials=root.parent / "credentials") == 0
+    assert run_init(root, as_json=False, credentials=root.parent / "credentials") == 0
     shown = capsys.readouterr()
     assert "access key      as before" in shown.out
     assert "operator's key  where you keep it" in shown.out
@@ -575,19 +587,19 @@ def victim(root: Path) -> Path:
 
 
 @pytest.mark.parametrize("name", ["audit", "audit/keys", "audit/operator_key", "module-1/audit", "domain/genesis"])
-def test_no_link_in_a_roles_directory_is_followed(root: Path, victim: Path, name: str) -> None:
+def test_no_symlink_in_a_service_directory_is_followed(root: Path, victim: Path, name: str) -> None:
     """Whoever has captured the role could place it there, to get what it leads to: root changes owners."""
     link, changed = root / "var" / "lib" / "keystead" / name, victim.stat().st_ctime_ns
     link.parent.mkdir(exist_ok=True)
     link.symlink_to(victim.parent if link.name == "audit" else victim)
     with suppress(ForbiddenError):
-        init(root, audit_archives=("syslog+tls://logs.example",))
+        run_init(root, audit_archives=("syslog+tls://logs.example",))
     assert victim.stat().st_ctime_ns == changed
     assert list(victim.parent.iterdir()) == [victim]
 
 
 @pytest.mark.parametrize("is_hard", [True, False])
-def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Path, *, is_hard: bool) -> None:
+def test_no_symlink_in_the_data_of_another_user_is_followed(root: Path, victim: Path, *, is_hard: bool) -> None:
     """It may be the data directory of somebody who may not read what root may."""
     link = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "domain" / "notes"
     if is_hard:
@@ -595,8 +607,8 @@ def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Pat
     else:
         link.symlink_to(victim)
     with pytest.raises(ForbiddenError, match="is a symbolic link"):
-        init(root)
-    assert mode(victim) == 0o600
+        run_init(root)
+    assert read_file_mode(victim) == 0o600
 
 
 def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
@@ -605,4 +617,4 @@ def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     incoming.rename(root / "elsewhere")
     incoming.symlink_to(root / "elsewhere")
     with pytest.raises(ForbiddenError, match="is a symbolic link"):
-        init(root)
+        run_init(root)

@@ -15,9 +15,9 @@ from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.identity_trail import initialize_authentication
-from tests.simulators.web_tokens import key_set
+from tests.simulators.web_tokens import make_key_set
 
-CLUSTER = "https://kubernetes.default.svc.cluster.local"
+CLUSTER_ISSUER_URL = "https://kubernetes.default.svc.cluster.local"
 
 
 class Shell:
@@ -27,7 +27,7 @@ class Shell:
         """Write the issuer's keys into the data directory of a first start."""
         initialize_authentication(data, AccountId("123456789012"))
         self.keys = data / "keys.json"
-        self.keys.write_text(json.dumps(key_set()))
+        self.keys.write_text(json.dumps(make_key_set()))
         self._data = data
         self._printed = printed
 
@@ -45,11 +45,11 @@ class Shell:
         """Register an issuer with the keys in the file."""
         return self.run("put", name, "--keys", str(self.keys), *arguments)
 
-    def stored(self) -> IdentityStore:
+    def read_identity_store(self) -> IdentityStore:
         """Return the register."""
         return CredentialStore(HostDisk(self._data / "authentication"), SystemRandomness()).current
 
-    def listed(self) -> Any:
+    def list_issuers(self) -> Any:
         """Return all issuers."""
         return json.loads(self.run("list", "--json")[1])
 
@@ -59,14 +59,18 @@ def shell(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(tmp_path, capsys)
 
 
-def test_an_issuer_comes_and_goes(shell: Shell) -> None:
+def test_an_issuer_can_be_added_and_removed(shell: Shell) -> None:
     """A program can read what the first command prints into a trust policy."""
     arn = "arn:aws:iam::123456789012:oidc-provider/shop.example"
-    assert shell.put("shop.example", "--audience", "https://keys.example", "--url", CLUSTER) == (0, f"{arn}\n", "")
+    assert shell.put("shop.example", "--audience", "https://keys.example", "--url", CLUSTER_ISSUER_URL) == (
+        0,
+        f"{arn}\n",
+        "",
+    )
     entry = {
         "name": "shop.example",
         "arn": arn,
-        "url": CLUSTER,
+        "url": CLUSTER_ISSUER_URL,
         "audiences": ["https://keys.example"],
         "subject_claim": "sub",
         "keys": ["1 (RS256)"],
@@ -76,38 +80,40 @@ def test_an_issuer_comes_and_goes(shell: Shell) -> None:
         "fetch_error": "",
         "skipped_keys": [],
     }
-    assert shell.listed() == [entry]
+    assert shell.list_issuers() == [entry]
     shown = shell.run("list")[1]
     assert "shop.example" in shown
-    assert CLUSTER in shown
+    assert CLUSTER_ISSUER_URL in shown
     assert shell.run("remove", "shop.example")[0] == ExitStatus.DONE
-    assert shell.listed() == []
+    assert shell.list_issuers() == []
     assert shell.run("remove", "shop.example")[0] == ExitStatus.NOT_FOUND
 
 
-def test_an_issuer_that_comes_back_brings_no_session_back(shell: Shell) -> None:
+def test_adding_an_issuer_again_does_not_revive_its_sessions(shell: Shell) -> None:
     """It may have been removed because of them."""
     begun = HostClock().now()
     for command in ("put", "remove", "put"):
         keys = ("--keys", str(shell.keys), "--audience", "keys") if command == "put" else ()
         assert shell.run(command, "shop.example", *keys)[0] == ExitStatus.DONE
-    (end,) = shell.stored().ended
+    (end,) = shell.read_identity_store().ended
     assert end.name == "shop.example|"
     assert end.before >= begun
     shell.put("shop.example", "--audience", "other")
-    assert shell.stored().ended == (end,)
+    assert shell.read_identity_store().ended == (end,)
 
 
-def test_tokens_for_aws_count_only_if_the_operator_says_so(shell: Shell) -> None:
+def test_tokens_for_aws_are_accepted_only_if_the_operator_allows_them(shell: Shell) -> None:
     """Whoever is shown one could use it at AWS, and the other way round."""
     name = "token.actions.githubusercontent.com"
     status, _, told = shell.put(name, "--audience", "sts.amazonaws.com")
     assert status == ExitStatus.REFUSED
     assert "--accept-aws-tokens" in told
     assert shell.put(name)[0] == ExitStatus.USAGE
-    assert shell.listed() == []
+    assert shell.list_issuers() == []
     assert shell.put(name, "--accept-aws-tokens")[0] == ExitStatus.DONE
-    assert [(one["url"], one["audiences"]) for one in shell.listed()] == [(f"https://{name}", ["sts.amazonaws.com"])]
+    assert [(one["url"], one["audiences"]) for one in shell.list_issuers()] == [
+        (f"https://{name}", ["sts.amazonaws.com"])
+    ]
 
 
 def test_a_file_without_keys_is_refused(shell: Shell) -> None:
@@ -126,21 +132,21 @@ def test_keys_may_be_fetched(shell: Shell) -> None:
     status, _, told = shell.run("put", "shop.example", "--audience", "keys", "--url", "http://shop.example")
     assert status == ExitStatus.USAGE
     assert "--keys" in told
-    assert [(one["name"], one["fetched"]) for one in shell.listed()] == [("login.example", True)]
+    assert [(one["name"], one["fetched"]) for one in shell.list_issuers()] == [("login.example", True)]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_key_set_is_read_as_editors_save_it_and_skipped_keys_are_named(shell: Shell, encoding: str) -> None:
-    (key,) = key_set()["keys"]
+    (key,) = make_key_set()["keys"]
     del key["alg"]
     shell.keys.write_text(json.dumps({"keys": [key, {**key, "kid": "short", "n": "AQAB"}]}), encoding)
     status, _, told = shell.put("shop.example", "--audience", "keys")
     assert status == ExitStatus.DONE
     assert "skipped key short: an RSA key must have" in told
-    assert shell.listed()[0]["keys"] == ["1 (RS256, RS384, RS512, PS256, PS384, PS512)"]
+    assert shell.list_issuers()[0]["keys"] == ["1 (RS256, RS384, RS512, PS256, PS384, PS512)"]
 
 
-def test_a_syntax_error_in_a_key_set_has_its_line(shell: Shell) -> None:
+def test_a_syntax_error_in_a_key_set_is_reported_with_its_line_number(shell: Shell) -> None:
     shell.keys.write_text('{"keys": [\n{},\n]}')
     assert "line 2, column 3, a comma after the last value" in shell.put("shop.example", "--audience", "keys")[2]
 
@@ -149,7 +155,7 @@ def test_newer_fields_wait_for_the_end_of_an_upgrade(shell: Shell, tmp_path: Pat
     publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
     for option in (["--membership-claim", "groups"], ["--accept-access-tokens"]):
         status, _, told = shell.put("shop.example", "--audience", "keys", *option)
-        assert (status, "upgrade finish" in told, shell.listed()) == (ExitStatus.REFUSED, True, [])
+        assert (status, "upgrade finish" in told, shell.list_issuers()) == (ExitStatus.REFUSED, True, [])
     assert shell.put("shop.example", "--audience", "keys")[0] == ExitStatus.DONE
 
 

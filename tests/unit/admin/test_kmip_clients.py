@@ -33,7 +33,7 @@ from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_clients import IdentityClients
 
 DATA = Path("keystead-data")
-IAM = "arn:aws:iam::111122223333:"
+IAM_ARN_PREFIX = "arn:aws:iam::111122223333:"
 DAY_MS = 86_400_000
 
 
@@ -50,7 +50,7 @@ def open_store():
     return CredentialStore(HostDisk(DATA / "authentication"), SystemRandomness())
 
 
-def kmip(*arguments):
+def run_kmip_command(*arguments):
     return run_cli(["kmip", *map(str, arguments), "--data", str(DATA)])
 
 
@@ -60,11 +60,11 @@ def read_fingerprint(path):
 
 def find_user(path, days_later=0):
     holder = open_store().find_certificate_holder(read_fingerprint(path), HostClock().now() + days_later * DAY_MS)
-    return holder and holder.principal.removeprefix(IAM)
+    return holder and holder.principal.removeprefix(IAM_ARN_PREFIX)
 
 
 def test_a_new_client_is_a_user_without_access_keys():
-    assert kmip("add-client", "nas", "--output", "nas") == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
     assert find_user("nas/client.pem") == "user/nas"
     assert open_store().identities[1].keys == ()
     assert stat.S_IMODE(Path("nas/client.key").stat().st_mode) == 0o600
@@ -73,7 +73,7 @@ def test_a_new_client_is_a_user_without_access_keys():
 def test_a_certificate_is_matched_by_its_fingerprint_and_not_by_its_subject(tmp_path):
     registered = create_localhost_certificate(tmp_path)[0].rename("registered.pem")
     Path("registered.der").write_bytes(ssl.PEM_cert_to_DER_cert(registered.read_text()))
-    assert kmip("add-client", "nas", "--certificate", "registered.der") == 0
+    assert run_kmip_command("add-client", "nas", "--certificate", "registered.der") == 0
     assert find_user(registered) == "user/nas"
     assert find_user(create_localhost_certificate(tmp_path)[0]) is None
 
@@ -85,42 +85,46 @@ def create_with_openssl(name, subject, *options):
 
 
 @pytest.mark.parametrize(("first", "second"), [("leaf", "namesake"), ("namesake", "leaf")])
-def test_a_certificate_with_the_name_of_another_ones_issuer_cannot_lock_it_out(first, second, capsys):
+def test_a_certificate_named_like_the_issuer_of_another_cannot_lock_that_one_out(first, second, capsys):
     create_with_openssl("authority", "Example CA")
     create_with_openssl("leaf", "leaf", "-CA", "authority.pem", "-CAkey", "authority.key")
     create_with_openssl("namesake", "example  ca")
-    assert kmip("add-client", first, "--certificate", f"{first}.pem") == 0
-    assert kmip("add-client", second, "--certificate", f"{second}.pem") != 0
+    assert run_kmip_command("add-client", first, "--certificate", f"{first}.pem") == 0
+    assert run_kmip_command("add-client", second, "--certificate", f"{second}.pem") != 0
     assert "conflicts" in capsys.readouterr().err
     assert find_user(f"{second}.pem") is None
 
 
 def test_a_certificate_whose_key_may_not_sign_a_handshake_is_refused(capsys):
     create_with_openssl("nas", "nas", "-addext", "keyUsage=keyCertSign")
-    assert kmip("add-client", "nas", "--certificate", "nas.pem") != 0
+    assert run_kmip_command("add-client", "nas", "--certificate", "nas.pem") != 0
     assert "signatures" in capsys.readouterr().err
 
 
 def test_a_certificate_expires():
-    assert kmip("add-client", "nas", "--output", "nas", "--days", 2) == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas", "--days", 2) == 0
     assert (find_user("nas/client.pem", 1), find_user("nas/client.pem", 3)) == ("user/nas", None)
     assert open_store().list_certificates(HostClock().now() + 3 * DAY_MS) == ()
 
 
 def test_both_certificates_work_until_the_old_one_is_revoked(capsys):
-    assert kmip("add-client", "nas", "--output", "old") == kmip("renew", "nas", "--output", "new") == 0
+    assert (
+        run_kmip_command("add-client", "nas", "--output", "old")
+        == run_kmip_command("renew", "nas", "--output", "new")
+        == 0
+    )
     assert find_user("old/client.pem") == find_user("new/client.pem") == "user/nas"
-    assert kmip("revoke", "nas", "--fingerprint", read_fingerprint("old/client.pem").hex(":").upper()) == 0
+    assert run_kmip_command("revoke", "nas", "--fingerprint", read_fingerprint("old/client.pem").hex(":").upper()) == 0
     assert (find_user("old/client.pem"), find_user("new/client.pem")) == (None, "user/nas")
     capsys.readouterr()
-    assert kmip("list-clients", "--json") == 0
+    assert run_kmip_command("list-clients", "--json") == 0
     (listed,) = json.loads(capsys.readouterr().out)
     assert (listed["client"], listed["fingerprint"]) == ("nas", read_fingerprint("new/client.pem").hex())
 
 
-def test_an_existing_user_keeps_its_settings_and_then_its_certificates():
+def test_adding_a_client_keeps_user_settings_and_updating_the_user_keeps_certificates():
     assert run_cli(["principal", "put", "user/storage/nas", "--tag", "team=red", "--data", str(DATA)]) == 0
-    assert kmip("add-client", "nas", "--output", "nas") == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
     assert open_store().identities[1].tags == {"team": "red"}
     assert run_cli(["principal", "put", "user/storage/nas", "--yes", "--data", str(DATA)]) == 0
     assert find_user("nas/client.pem") == "user/storage/nas"
@@ -132,7 +136,7 @@ def test_an_existing_user_keeps_its_settings_and_then_its_certificates():
     ("arguments", "message"),
     [
         (("add-client", "root", "--output", "new"), "not an IAM user"),
-        (("add-client", f"{IAM}root", "--output", "new"), "not an IAM user"),
+        (("add-client", f"{IAM_ARN_PREFIX}root", "--output", "new"), "not an IAM user"),
         (("add-client", "role/app", "--output", "new"), "not an IAM user"),
         (("add-client", "two words", "--output", "new"), "not a root user, user or role"),
         (("add-client", "n" * 65, "--output", "new"), "not a valid name"),
@@ -152,18 +156,20 @@ def test_an_existing_user_keeps_its_settings_and_then_its_certificates():
     ],
 )
 def test_bad_input_changes_nothing(arguments, message, tmp_path, capsys):
-    assert kmip("add-client", "nas", "--output", "nas") == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
     create_localhost_certificate(tmp_path, ends=HostClock().now() / 1000 - 1)
     HostDisk(Path("half")).write("client.pem", b"")
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
-    assert kmip(*arguments) != 0
+    assert run_kmip_command(*arguments) != 0
     assert message in capsys.readouterr().err
     assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == before
 
 
 def test_a_certificate_that_never_expires_can_be_listed(capsys):
     Path("forever.pem").write_bytes(pinned_certificates.generate("acme", "nas")[0])
-    assert kmip("add-client", "nas", "--certificate", "forever.pem") == kmip("list-clients") == 0
+    assert (
+        run_kmip_command("add-client", "nas", "--certificate", "forever.pem") == run_kmip_command("list-clients") == 0
+    )
     assert "9999-12-31" in capsys.readouterr().out
 
 
@@ -174,13 +180,13 @@ def test_a_certificate_that_never_expires_can_be_listed(capsys):
 def test_a_certificate_that_tls_would_reject_is_not_registered(options, message, capsys):
     command = f"openssl req -x509 -nodes -subj /CN=nas -keyout nas.key -out nas.pem -newkey {options}"
     subprocess.run(command.split(), check=True, capture_output=True)
-    assert kmip("add-client", "nas", "--certificate", "nas.pem") != 0
+    assert run_kmip_command("add-client", "nas", "--certificate", "nas.pem") != 0
     assert message in capsys.readouterr().err
 
 
 def test_the_number_of_certificates_is_limited(capsys):
-    assert kmip("add-client", "nas", "--output", "0") == 0
-    statuses = [kmip("renew", "nas", "--output", number + 1) for number in range(MAX_CERTIFICATES_PER_USER)]
+    assert run_kmip_command("add-client", "nas", "--output", "0") == 0
+    statuses = [run_kmip_command("renew", "nas", "--output", number + 1) for number in range(MAX_CERTIFICATES_PER_USER)]
     assert [bool(code) for code in statuses] == [False] * (MAX_CERTIFICATES_PER_USER - 1) + [True]
     assert "certificates already" in capsys.readouterr().err
 
@@ -194,7 +200,7 @@ def test_a_certificate_of_a_root_user_is_ignored_even_if_it_is_stored():
 
 def test_version_0_3_can_read_the_store_until_the_upgrade_is_finished(capsys):
     publish_data_format_level(HostDisk(DATA / "domain", public=True), 3)
-    assert kmip("add-client", "nas", "--output", "nas") != 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas") != 0
     assert "upgrade finish" in capsys.readouterr().err
     assert list(Path("nas").iterdir()) == []
     (root,) = msgpack.decode(encode_store(open_store().current))[0]
@@ -202,10 +208,10 @@ def test_version_0_3_can_read_the_store_until_the_upgrade_is_finished(capsys):
 
 
 def test_the_audit_trail_names_the_fingerprint():
-    assert kmip("add-client", "nas", "--output", "nas") == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
     before = open_store().current
-    assert kmip("revoke", "nas", "--all") == 0
-    details = describe_differences(before, open_store().current)[f"{IAM}user/nas"]
+    assert run_kmip_command("revoke", "nas", "--all") == 0
+    details = describe_differences(before, open_store().current)[f"{IAM_ARN_PREFIX}user/nas"]
     assert details == {"certificates": f"{read_fingerprint('nas/client.pem').hex()} deleted"}
 
 
@@ -215,7 +221,7 @@ def test_the_client_gets_the_certificate_of_the_server_but_not_a_key_in_the_same
     region = RegionWithDatabaseConfiguration("us-east-1", "domain", "00", [], repository="")
     configuration = KmipConfiguration("", [region], "", "both.pem", "both.pem", port=1234)
     HostDisk(DATA / "run").write("kmip.toml", dump(configuration).encode())
-    assert kmip("add-client", "nas", "--output", "nas", "--json") == 0
+    assert run_kmip_command("add-client", "nas", "--output", "nas", "--json") == 0
     report = json.loads(capsys.readouterr().out)
     assert (report["host"], report["port"]) == ("localhost", 1234)
     assert Path("nas/ca.pem").read_text() == certificate.read_text()
@@ -223,7 +229,7 @@ def test_the_client_gets_the_certificate_of_the_server_but_not_a_key_in_the_same
 
 def test_iam_neither_renames_nor_deletes_a_client():
     clients = IdentityClients()
-    iam = clients.client("iam", check=False)
+    iam = clients.make_client("iam", check=False)
     iam.create_user(UserName="nas")
     store = clients.credentials
     store.replace_identities(add_certificate(store.identities, "user/nas", ClientCertificate(b"nas", 2**50), 0))

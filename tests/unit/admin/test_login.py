@@ -26,10 +26,10 @@ from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import CLIENT_ID, DEVICE_GRANT, IdentityProvider
 
 ROLE = "arn:aws:iam::123456789012:role/people"
-DISCOVERY = "/.well-known/openid-configuration"
+DISCOVERY_PATH = "/.well-known/openid-configuration"
 
 
-class Both(IdentityProvider):
+class ProviderWithSts(IdentityProvider):
     """The provider, which also answers as Keystead's identity service does under ``/sts``."""
 
     def __init__(self, certificate=None):
@@ -70,7 +70,7 @@ class Both(IdentityProvider):
 
 @pytest.fixture
 def provider():
-    both = Both()
+    both = ProviderWithSts()
     yield both
     both.close()
 
@@ -127,10 +127,10 @@ def test_the_browser_opens_on_a_python_whose_posix_spawn_lacks_setsid(log_in, mo
     assert log_in() == "ASIA1"
 
 
-def test_a_person_signs_in_once(provider, log_in, computer):
+def test_one_sign_in_serves_later_commands_from_the_cache(provider, log_in, computer):
     """Credentials are kept until they are about to end, then an ID token, then what renews it."""
     assert log_in() == log_in() == "ASIA1"
-    assert provider.asked == [DISCOVERY, "/authorize", "authorization_code", "/sts"]
+    assert provider.asked == [DISCOVERY_PATH, "/authorize", "authorization_code", "/sts"]
     assert provider.sessions == ["ada@example.com"]
     provider.seconds = 900
     assert log_in("--name", "ada") == "ASIA2"
@@ -138,16 +138,16 @@ def test_a_person_signs_in_once(provider, log_in, computer):
     provider.refused.append("ExpiredTokenException")
     assert log_in("--name", "ada") == "ASIA4"
     assert log_in("--name", "ada") == "ASIA5"
-    assert provider.asked[4:] == ["/sts", "/sts", *2 * [DISCOVERY, "refresh_token", "/sts"]]
+    assert provider.asked[4:] == ["/sts", "/sts", *2 * [DISCOVERY_PATH, "refresh_token", "/sts"]]
     assert {stat.S_IMODE(file.stat().st_mode) for file in computer.iterdir()} == {0o600}
     assert stat.S_IMODE(computer.stat().st_mode) == 0o700
 
 
-def test_a_person_signs_in_on_a_telephone(provider, log_in):
+def test_a_user_signs_in_with_the_device_flow(provider, log_in):
     """The response is Google's, which has its own name for the page."""
     provider.waits, provider.changes = [], {"verification_uri": "", "verification_url": f"{provider.url}/activate"}
     assert log_in("--device") == "ASIA1"
-    assert provider.asked == [DISCOVERY, "/device", DEVICE_GRANT, "/sts"]
+    assert provider.asked == [DISCOVERY_PATH, "/device", DEVICE_GRANT, "/sts"]
 
 
 @pytest.mark.usefixtures("computer")
@@ -170,7 +170,7 @@ def test_the_device_flow_polls_at_the_providers_pace_and_uses_pkce_on_demand(pro
         ({"id_token": "", "error": "invalid_client"}, "rejected the request: invalid_client"),
     ],
 )
-def test_wrong_answers_of_a_provider_are_refused(changes, message, provider, log_in):
+def test_invalid_provider_responses_are_rejected(changes, message, provider, log_in):
     """Each before anything is sent to where a stranger wants it."""
     provider.changes = changes
     with pytest.raises(AssertionError, match=message):
@@ -188,13 +188,13 @@ def test_wrong_answers_of_a_provider_are_refused(changes, message, provider, log
 )
 def test_a_token_for_another_request_is_refused(claims, message, provider, log_in):
     """Somebody could have it from elsewhere."""
-    provider.changes = {"id_token": provider.token(**claims)}
+    provider.changes = {"id_token": provider.make_id_token(**claims)}
     with pytest.raises(AssertionError, match=message):
         log_in()
     assert provider.sessions == []
 
 
-def test_others_on_this_computer_cannot_answer_for_the_provider(provider, log_in, tmp_path):
+def test_a_forged_local_callback_cannot_impersonate_the_provider(provider, log_in, tmp_path):
     """The page of another site could lead the browser to the program before the provider does."""
     forger = tmp_path / "browser.py"
     forger.write_text(
@@ -209,7 +209,7 @@ def test_others_on_this_computer_cannot_answer_for_the_provider(provider, log_in
 
 
 @pytest.mark.parametrize("path", ["/token", "/sts"])
-def test_tokens_follow_no_redirects(path, provider, log_in):
+def test_requests_with_tokens_do_not_follow_redirects(path, provider, log_in):
     """Whoever is named there would get them."""
     provider.moved = path
     with pytest.raises(AssertionError, match=f"{path} redirects elsewhere"):
@@ -225,7 +225,7 @@ def test_a_cache_that_others_can_write_to_is_refused(log_in, computer):
         log_in()
 
 
-def test_what_the_service_refuses_is_said(provider, log_in):
+def test_a_denial_by_the_identity_service_is_reported(provider, log_in):
     """Another token is tried only if the first was the reason."""
     provider.refused.append("AccessDenied")
     with pytest.raises(AssertionError, match="cannot assume the role: AccessDenied"):
@@ -328,7 +328,7 @@ def test_a_sign_in_survives_the_sdk_that_kills_the_command(provider):
 
 def test_the_ca_bundle_of_the_profile_is_trusted(log_in, tmp_path):
     certificate = create_localhost_certificate(tmp_path)
-    private = Both(certificate)
+    private = ProviderWithSts(certificate)
     private.waits = []
     try:
         with pytest.raises(AssertionError, match="is not trusted"):

@@ -22,13 +22,16 @@ ACCOUNT = AccountId("123456789012")
 KEY = key_arn("us-east-1", ACCOUNT, "00000000-0000-4000-8000-000000000001")
 
 
-def managed(name: str, *actions: str) -> ManagedPolicy:
+def make_managed_policy(name: str, *actions: str) -> ManagedPolicy:
     """Return a managed policy that allows these actions."""
     text = json.dumps({"Statement": {"Effect": "Allow", "Action": actions, "Resource": "*"}})
     return ManagedPolicy(f"arn:aws:iam::{ACCOUNT}:policy/{name}", f"ANPA{name}", (PolicyVersion(1, text, 1),), 1, 1)
 
 
-SIGN, LIMIT = managed("sign", "kms:Sign", "kms:Sing"), managed("limit", "kms:Sign", "kms:Verify")
+SIGN, LIMIT = (
+    make_managed_policy("sign", "kms:Sign", "kms:Sing"),
+    make_managed_policy("limit", "kms:Sign", "kms:Verify"),
+)
 ADA = Identity(
     f"arn:aws:iam::{ACCOUNT}:user/ci/ada",
     "AIDAADA",
@@ -49,7 +52,7 @@ def data(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def listed(data: Path, printed: pytest.CaptureFixture[str]) -> dict[str, Any]:
+def get_last_listed_principal(data: Path, printed: pytest.CaptureFixture[str]) -> dict[str, Any]:
     """Return the last principal."""
     printed.readouterr()
     assert run_cli(["principal", "list", "--json", "--data", str(data)]) == ExitStatus.DONE
@@ -57,14 +60,16 @@ def listed(data: Path, printed: pytest.CaptureFixture[str]) -> dict[str, Any]:
     return found
 
 
-def test_a_list_names_them(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_principal_list_names_managed_policies(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """With what else the API sets."""
-    found = listed(data, capsys)
+    found = get_last_listed_principal(data, capsys)
     assert (found["managed_policies"], found["boundary"], found["policies"]) == ([SIGN.arn], LIMIT.arn, [])
     assert (found["inactive_access_keys"], found["created"]) == (["AKIAOLD"], "2023-11-14T22:13:20Z")
 
 
-def test_they_are_checked_and_explained_like_all_policies(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_managed_policies_are_checked_and_explained_like_other_policies(
+    data: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """A request shows their texts, and so do these commands."""
     assert run_cli(["principal", "check", "--data", str(data)]) == ExitStatus.WAITING
     assert capsys.readouterr().out == f"{ADA.arn}: no request needs the action kms:Sing\n"
@@ -79,7 +84,7 @@ def test_they_are_checked_and_explained_like_all_policies(data: Path, capsys: py
     assert "no identity-based policy allows the kms:Verify action" in capsys.readouterr().out
 
 
-def test_they_come_back_with_older_principals(
+def test_managed_policies_are_restored_with_older_principals(
     data: Path, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Otherwise users would have lost their permissions."""
@@ -88,5 +93,5 @@ def test_they_come_back_with_older_principals(
     credentials = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
     credentials.save_new_version(replace(credentials.current, identities=credentials.identities[:1], policies=()))
     assert run_cli(["principal", "reinstate", str(backup), "--data", str(data)]) == ExitStatus.DONE
-    assert listed(data, capsys)["managed_policies"] == [SIGN.arn]
+    assert get_last_listed_principal(data, capsys)["managed_policies"] == [SIGN.arn]
     assert CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current.policies == (SIGN, LIMIT)

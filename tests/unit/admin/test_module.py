@@ -15,24 +15,24 @@ from keystead.errors import OperatorError, UsageError
 from keystead.host.service_names import read_hsm_configuration
 from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
 
-SHOWN = "0123 4567 89ab cdef"
+DISPLAYED_FINGERPRINT = "0123 4567 89ab cdef"
 
 
-def test_the_right_fingerprint_is_taken_however_it_is_spaced() -> None:
+def test_the_right_fingerprint_is_accepted_with_any_spacing() -> None:
     """White space in the fingerprint is ignored."""
-    _confirm_fingerprint("module-3", SHOWN, SHOWN)
-    _confirm_fingerprint("module-3", SHOWN, "0123456789abcdef")
+    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, DISPLAYED_FINGERPRINT)
+    _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, "0123456789abcdef")
 
 
 @pytest.mark.parametrize("said", [None, "", "0123", "0123456789abcdee"])
-def test_nothing_else_is(said: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wrong_fingerprint_is_rejected(said: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither no answer nor a part of the fingerprint is accepted."""
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     with pytest.raises(OperatorError, match="fingerprint"):
-        _confirm_fingerprint("module-3", SHOWN, said)
+        _confirm_fingerprint("module-3", DISPLAYED_FINGERPRINT, said)
 
 
-def test_the_request_for_a_module_is_where_the_command_was_given(
+def test_the_request_for_a_module_is_written_to_the_working_directory(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The command changes its working directory, but prints a path that works in the caller's."""
@@ -52,7 +52,7 @@ def test_the_request_for_a_module_is_where_the_command_was_given(
     assert shlex.split(capsys.readouterr().err.splitlines()[-1])[-3:] == [str(written), "--key", "FILE"]
 
 
-def test_a_device_is_named_with_files_that_exist(tmp_path: Path) -> None:
+def test_the_files_of_a_device_must_exist(tmp_path: Path) -> None:
     """Their names are relative to the file that names them."""
     file = tmp_path / "hsm.toml"
     file.write_text('library = "hsm.so"\ntoken = "keys"\npin_file = "pin"\n')
@@ -63,14 +63,14 @@ def test_a_device_is_named_with_files_that_exist(tmp_path: Path) -> None:
     assert read_hsm_configuration(file).pin_file == str(tmp_path / "pin")
 
 
-def test_a_module_has_one_root_slot(data: Path, tmp_path: Path) -> None:
+def test_a_module_has_only_one_root_secret_storage(data: Path, tmp_path: Path) -> None:
     """In a device, or where the other option says."""
     options = RequestOptions.from_arguments(None, "1d", None, as_json=False)
     with pytest.raises(UsageError, match="root secret in only one place"):
         add_module(data, "memory", None, options, tmp_path)
 
 
-def test_the_reason_of_a_device_service_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_failure_reason_of_a_device_service_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Unless it could start since."""
     monkeypatch.chdir(tmp_path)
     assert _read_device_error("module-3") is None

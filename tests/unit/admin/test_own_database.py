@@ -15,21 +15,21 @@ from keystead.host.data_directory import DataDirectory, Installation, locate_rep
 from keystead.host.terminal import ExitStatus
 from tests.hosts import pages
 
-NAMED = ("--name", "host-a", "--address", "host-a.example:7601")
+NAME_AND_ADDRESS_OPTIONS = ("--name", "host-a", "--address", "host-a.example:7601")
 
 
 @pytest.mark.parametrize(
     ("options", "told"),
     [
-        (("--database", "postgresql://db/keys", *NAMED), "cannot be used together"),
-        (("--layout", "containers", *NAMED), "works only with the systemd layout"),
-        (("--root", "image", *NAMED), "works only with the systemd layout"),
-        (("--database-password-file", "password", *NAMED), "certificates, not passwords"),
+        (("--database", "postgresql://db/keys", *NAME_AND_ADDRESS_OPTIONS), "cannot be used together"),
+        (("--layout", "containers", *NAME_AND_ADDRESS_OPTIONS), "works only with the systemd layout"),
+        (("--root", "image", *NAME_AND_ADDRESS_OPTIONS), "works only with the systemd layout"),
+        (("--database-password-file", "password", *NAME_AND_ADDRESS_OPTIONS), "certificates, not passwords"),
         (("--name", "host-a"), "give --name and --address"),
         (("--name", "host-a", "--address", "[2001:db8::1]:7601"), "a host name or an IPv4 address"),
     ],
 )
-def test_what_no_server_could_use_is_refused_before_anything_is_made(
+def test_unusable_options_are_rejected_before_anything_is_created(
     options: tuple[str, ...],
     told: str,
     tmp_path: Path,
@@ -50,11 +50,11 @@ def test_what_no_server_could_use_is_refused_before_anything_is_made(
     assert not list(tmp_path.iterdir())
 
 
-def test_a_host_without_the_packages_is_told_the_command_of_the_page() -> None:
+def test_the_package_installation_hint_matches_the_documentation() -> None:
     assert pages.read_commands("database-failover.md", "Set it up")[0] == database_setup.INSTALL_PACKAGES_COMMAND
 
 
-def test_an_invitation_names_no_file_of_a_role() -> None:
+def test_an_invitation_names_no_file_of_a_service() -> None:
     of_role = production.add_credentials_to_url(DATABASE_URL, Path("/var/lib/keystead/coordinator"))
     assert "sslcert=/var/lib/keystead/coordinator/" in of_role
     assert production.strip_credentials_from_url(of_role) == DATABASE_URL
@@ -70,7 +70,7 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
     assert locate_repository(tmp_path) == production.add_credentials_to_url(DATABASE_URL, tmp_path / "coordinator")
 
 
-def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
+def make_agent_report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
     """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
     samples = [metrics.DATABASE_SERVER_STATE_METRIC.sample(1, *one) for one in standings.items()]
     samples += [metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(1, host, version) for host in standings if version]
@@ -78,12 +78,14 @@ def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings:
 
 
 def test_status_names_each_server_and_what_is_wrong() -> None:
-    well = report(a="standby", b="primary", c="synchronous")
+    well = make_agent_report(a="standby", b="primary", c="synchronous")
     servers = database_servers.list_servers(well)
     assert database_servers.format_summary(servers) == "primary on b, synchronous standby on c, standby on a"
     assert [*database_servers.find_problems(well), *database_servers.list_warnings(servers)] == []
     assert database_servers.list_warnings(servers[:2])
-    assert [one.what for one in database_servers.find_problems(report(a="away", b="primary", c="behind"))] == [
+    assert [
+        one.what for one in database_servers.find_problems(make_agent_report(a="away", b="primary", c="behind"))
+    ] == [
         "the database has no server on a",
         "the server on c lacks changes",
         "the database has no synchronous standby, so changes wait and no server can take over",
@@ -95,12 +97,12 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
 @pytest.mark.parametrize(
     ("agent", "told"),
     [
-        (report(a="primary", b="standby"), "no synchronous standby"),
-        (report(a="synchronous", b="standby"), "no primary"),
-        (report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
-        (report(a="primary", version=None), "on a may run a Patroni that loses keys"),
+        (make_agent_report(a="primary", b="standby"), "no synchronous standby"),
+        (make_agent_report(a="synchronous", b="standby"), "no primary"),
+        (make_agent_report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
+        (make_agent_report(a="primary", version=None), "on a may run a Patroni that loses keys"),
         (
-            report(metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(5 << 20, "a"), a="primary"),
+            make_agent_report(metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(5 << 20, "a"), a="primary"),
             "the disk of a is full: 5 MiB",
         ),
     ],
@@ -111,6 +113,8 @@ def test_status_names_what_endangers_the_database(agent: MonitoringReport, told:
 
 
 def test_status_warns_of_data_that_was_set_aside() -> None:
-    agent = report(metrics.OLD_DATA_DIRECTORIES_METRIC.sample(1, "c"), a="primary", b="synchronous", c="standby")
+    agent = make_agent_report(
+        metrics.OLD_DATA_DIRECTORIES_METRIC.sample(1, "c"), a="primary", b="synchronous", c="standby"
+    )
     (warning,) = database_servers.list_warnings(database_servers.list_servers(agent))
     assert "on c was copied anew" in warning

@@ -15,8 +15,8 @@ from keystead.services.authentication.credentials import CredentialStore
 
 USER = "arn:aws:iam::111122223333:user/alice"
 KEY = "arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab"
-ACCOUNT = {"Effect": "Allow", "Principal": {"AWS": "111122223333"}, "Action": "kms:*", "Resource": "*"}
-SECRET = {
+ALLOW_ACCOUNT_STATEMENT = {"Effect": "Allow", "Principal": {"AWS": "111122223333"}, "Action": "kms:*", "Resource": "*"}
+DENY_SECRETS_STATEMENT = {
     "Sid": "NoSecrets",
     "Effect": "Deny",
     "Principal": "*",
@@ -24,7 +24,7 @@ SECRET = {
     "Resource": "*",
     "Condition": {"StringEquals": {"kms:EncryptionContext:level": "secret"}},
 }
-IDENTITY = {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"}
+IDENTITY_POLICY_STATEMENT = {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"}
 GRANT = {
     "GrantId": "1",
     "GranteePrincipal": USER,
@@ -36,7 +36,10 @@ GRANT = {
 @pytest.fixture
 def files(tmp_path: Path) -> Path:
     """Return a directory with policies and grants."""
-    for name, statements in (("key", [ACCOUNT, SECRET]), ("identity", [IDENTITY])):
+    for name, statements in (
+        ("key", [ALLOW_ACCOUNT_STATEMENT, DENY_SECRETS_STATEMENT]),
+        ("identity", [IDENTITY_POLICY_STATEMENT]),
+    ):
         written = json.dumps({"Version": "2012-10-17", "Statement": statements})
         (tmp_path / name).write_text(written, encoding="utf-8")
     (tmp_path / "grants").write_text(json.dumps({"Grants": [GRANT], "Truncated": False}), encoding="utf-8")
@@ -49,7 +52,7 @@ def _explain(files: Path, *more: str, who: str = USER, policy: str = "key") -> i
     return run_cli(["policy", "explain", str(files / policy), *options, *more])
 
 
-ASKED = [
+VERDICT_CASES = [
     ((), ExitStatus.REFUSED, "denied because no identity-based policy allows the kms:Decrypt action"),
     (("--identity-policy", "identity"), ExitStatus.DONE, "allowed"),
     (("--grants", "grants", "--encryption-context", "level=free"), ExitStatus.DONE, "allowed"),
@@ -66,7 +69,7 @@ ASKED = [
 ]
 
 
-@pytest.mark.parametrize(("options", "status", "verdict"), ASKED)
+@pytest.mark.parametrize(("options", "status", "verdict"), VERDICT_CASES)
 def test_the_last_line_is_the_verdict(
     files: Path, capsys: pytest.CaptureFixture[str], options: tuple[str, ...], status: int, verdict: str
 ) -> None:
@@ -93,7 +96,7 @@ def test_the_root_user_needs_no_identity_policy(files: Path) -> None:
     assert _explain(files, "--condition", "aws:SourceIp=127.0.0.1", who=root) == 0
 
 
-WRONG = [
+INVALID_INPUT_CASES = [
     ((), {"policy": "absent"}, ExitStatus.NOT_FOUND, "cannot read "),
     ((), {"policy": "none"}, ExitStatus.REFUSED, "none: "),
     ((), {"who": "alice"}, ExitStatus.USAGE, "alice cannot send requests"),
@@ -103,8 +106,8 @@ WRONG = [
 ]
 
 
-@pytest.mark.parametrize(("options", "more", "status", "problem"), WRONG)
-def test_what_cannot_be_judged_is_told(
+@pytest.mark.parametrize(("options", "more", "status", "problem"), INVALID_INPUT_CASES)
+def test_input_that_cannot_be_evaluated_is_reported(
     files: Path,
     capsys: pytest.CaptureFixture[str],
     options: tuple[str, ...],
@@ -119,7 +122,7 @@ def test_what_cannot_be_judged_is_told(
     assert told.out == ""
 
 
-def test_a_registered_principal_is_judged_by_what_is_attached_there(
+def test_a_stored_principal_is_evaluated_with_its_attached_policies(
     files: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """This covers policies, boundary and tags of a user, and a session of a role."""
@@ -138,7 +141,7 @@ def test_a_registered_principal_is_judged_by_what_is_attached_there(
     assert _explain(files, "--data", str(files), who="user/bob") == ExitStatus.NOT_FOUND
 
 
-def test_the_data_directory_of_the_environment_counts(
+def test_the_data_directory_from_the_environment_is_used(
     files: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As with other commands. A principal that is not registered there can still be judged by the named policies."""
@@ -155,7 +158,7 @@ def test_the_data_directory_of_the_environment_counts(
     assert _explain(files, "--identity-policy", str(files / "identity"), who=other) == ExitStatus.DONE
 
 
-def test_the_policies_of_the_account_count(files: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_policies_of_the_account_are_evaluated(files: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Registered account policies count, and so does one from a file."""
     root, only = "arn:aws:iam::111122223333:root", "service control policy, statement 1: "
     policy = (files / "identity").read_text()
@@ -173,7 +176,7 @@ def test_the_policies_of_the_account_count(files: Path, capsys: pytest.CaptureFi
             assert _explain(files, "--data", str(files), who=who) == status
 
 
-def test_two_pairs_whose_names_differ_only_in_case_are_both_looked_at(files: Path) -> None:
+def test_two_pairs_whose_names_differ_only_in_case_are_both_evaluated(files: Path) -> None:
     """As in a module, another spelling of a name does not evade a denial."""
     options = ("--identity-policy", str(files / "identity"), "--encryption-context", "level=secret")
     assert _explain(files, *options, "--encryption-context", "Level=free") == ExitStatus.REFUSED

@@ -12,7 +12,7 @@ from keystead.core.policy.document import PolicyKind, parse_policy
 ROOT = Path(__file__).parents[3]
 
 
-def problems(**elements: object) -> tuple[str, ...]:
+def find_statement_problems(**elements: object) -> tuple[str, ...]:
     """Return the problems of a policy with one statement."""
     statement = {"Effect": "Deny", "Action": "kms:*", "Resource": "*"} | elements
     return find_policy_problems(
@@ -48,23 +48,25 @@ def test_every_condition_key_is_known() -> None:
 )
 def test_actions_of_any_service_are_fine(action: str) -> None:
     """In any spelling that matches."""
-    assert problems(Action=action) == ()
+    assert find_statement_problems(Action=action) == ()
 
 
-def test_what_no_request_has_is_named() -> None:
+def test_names_that_occur_in_no_request_are_reported() -> None:
     """Whoever wrote it believes that it limits something."""
-    assert problems(Action=["kms:Encryptt", "kms:Decrypt"]) == ("no request needs the action kms:Encryptt",)
-    assert problems(Action="iam:CreateUsers") == ("no request needs the action iam:CreateUsers",)
+    assert find_statement_problems(Action=["kms:Encryptt", "kms:Decrypt"]) == (
+        "no request needs the action kms:Encryptt",
+    )
+    assert find_statement_problems(Action="iam:CreateUsers") == ("no request needs the action iam:CreateUsers",)
     known = {
         "iam:ResourceTag/team": "red",
         "kms:EncryptionContext:tenant": "1",
         "aws:SourceIp": "192.0.2.0/24",
         "kms:RecipientAttestation:PCR0": "1",
     }
-    assert problems(Condition={"StringLike": known}) == ()
-    (problem,) = problems(Condition={"StringEquals": {"kms:KeySpecc": "RSA_2048"}})
+    assert find_statement_problems(Condition={"StringLike": known}) == ()
+    (problem,) = find_statement_problems(Condition={"StringEquals": {"kms:KeySpecc": "RSA_2048"}})
     assert "kms:keyspecc" in problem
-    (problem,) = problems(Resource="arn:aws:s3:::bucket/${s3:ExistingObjectTag/owner}/*")
+    (problem,) = find_statement_problems(Resource="arn:aws:s3:::bucket/${s3:ExistingObjectTag/owner}/*")
     assert "s3:existingobjecttag/owner" in problem
 
 
@@ -83,7 +85,7 @@ def test_what_no_request_has_is_named() -> None:
     ],
 )
 def test_a_deny_without_effect_is_named(elements: dict[str, object]) -> None:
-    assert len(problems(**elements)) == 1
+    assert len(find_statement_problems(**elements)) == 1
 
 
 @pytest.mark.parametrize(
@@ -98,4 +100,4 @@ def test_a_deny_without_effect_is_named(elements: dict[str, object]) -> None:
     ],
 )
 def test_a_deny_with_effect_is_fine(elements: dict[str, object]) -> None:
-    assert problems(**elements) == ()
+    assert find_statement_problems(**elements) == ()

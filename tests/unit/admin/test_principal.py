@@ -40,14 +40,14 @@ class Shell:
         self._data = data
         self._printed = printed
 
-    def status(self, *arguments: str) -> int:
+    def run_for_exit_status(self, *arguments: str) -> int:
         """Return the exit status of a command."""
         return run_cli(["principal", *arguments, "--data", str(self._data)])
 
-    def told(self, *arguments: str) -> Any:
+    def run_for_json(self, *arguments: str) -> Any:
         """Return the JSON output of a command."""
         self._printed.readouterr()
-        assert self.status(*arguments, "--json") == ExitStatus.DONE
+        assert self.run_for_exit_status(*arguments, "--json") == ExitStatus.DONE
         return json.loads(self._printed.readouterr().out)
 
 
@@ -57,15 +57,17 @@ def shell(data: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(data, capsys)
 
 
-def test_a_user_comes_with_what_is_attached_and_goes(shell: Shell, tmp_path: Path) -> None:
+def test_a_user_is_created_with_policies_and_tags_and_removed(shell: Shell, tmp_path: Path) -> None:
     """Policies are stored without white space. The list shows everything except secrets."""
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow",\n "Action": "kms:*", "Resource": "*"}}')
-    put = shell.told("put", "user/alice", "--policy", str(policy), "--boundary", str(policy), "--tag", "team=red=1")
-    key = shell.told("key", "user/alice")
+    put = shell.run_for_json(
+        "put", "user/alice", "--policy", str(policy), "--boundary", str(policy), "--tag", "team=red=1"
+    )
+    key = shell.run_for_json("key", "user/alice")
     assert key["Version"] == 1
     assert "SessionToken" not in key
-    listed = shell.told("list")
+    listed = shell.run_for_json("list")
     assert [one["arn"].rpartition(":")[2] for one in listed] == ["root", "user/alice"]
     compact = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
     assert listed[1] == {
@@ -76,50 +78,50 @@ def test_a_user_comes_with_what_is_attached_and_goes(shell: Shell, tmp_path: Pat
         "boundary": compact,
     }
     assert key["SecretAccessKey"] not in json.dumps(listed)
-    shell.told("revoke", key["AccessKeyId"])
-    assert shell.told("list")[1]["access_keys"] == []
-    shell.told("remove", "user/alice")
-    assert len(shell.told("list")) == 1
+    shell.run_for_json("revoke", key["AccessKeyId"])
+    assert shell.run_for_json("list")[1]["access_keys"] == []
+    shell.run_for_json("remove", "user/alice")
+    assert len(shell.run_for_json("list")) == 1
 
 
-def test_a_policy_on_root_is_the_accounts_until_root_is_put_without(shell: Shell, tmp_path: Path) -> None:
+def test_a_policy_on_root_applies_to_the_account_until_a_put_omits_it(shell: Shell, tmp_path: Path) -> None:
     """The list shows the policy, and access keys stay valid."""
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}}')
-    (before,) = shell.told("list")
-    shell.told("put", "root", "--policy", str(policy))
-    (limited,) = shell.told("list")
+    (before,) = shell.run_for_json("list")
+    shell.run_for_json("put", "root", "--policy", str(policy))
+    (limited,) = shell.run_for_json("list")
     text = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
     assert limited == before | {"policies": [text], "policy_names": ["policy-1"]}
-    shell.told("put", "root")
-    assert shell.told("list") == [before]
+    shell.run_for_json("put", "root")
+    assert shell.run_for_json("list") == [before]
 
 
 def test_a_default_key_stays_until_the_next_put(shell: Shell) -> None:
     """Like policies and tags."""
-    assert shell.told("put", "user/alice", "--default-key", "alias/general")["default_key"] == "alias/general"
-    assert shell.status("put", "user/alice", "--default-key", "general") == ExitStatus.USAGE
-    assert shell.told("list")[1]["default_key"] == "alias/general"
-    assert not shell.told("put", "user/alice")["default_key"]
+    assert shell.run_for_json("put", "user/alice", "--default-key", "alias/general")["default_key"] == "alias/general"
+    assert shell.run_for_exit_status("put", "user/alice", "--default-key", "general") == ExitStatus.USAGE
+    assert shell.run_for_json("list")[1]["default_key"] == "alias/general"
+    assert not shell.run_for_json("put", "user/alice")["default_key"]
 
 
-def test_what_is_no_policy_of_who_asks_is_refused(shell: Shell, tmp_path: Path) -> None:
+def test_put_rejects_invalid_identity_policies_and_principal_names(shell: Shell, tmp_path: Path) -> None:
     """Nothing is written."""
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}}')
-    assert shell.status("put", "user/alice", "--policy", str(policy)) == ExitStatus.REFUSED
-    assert shell.status("put", "group/staff") == ExitStatus.USAGE
-    assert len(shell.told("list")) == 1
+    assert shell.run_for_exit_status("put", "user/alice", "--policy", str(policy)) == ExitStatus.REFUSED
+    assert shell.run_for_exit_status("put", "group/staff") == ExitStatus.USAGE
+    assert len(shell.run_for_json("list")) == 1
 
 
-def test_the_root_users_access_key_is_changed_without_a_pause(shell: Shell, data: Path) -> None:
+def test_the_root_users_access_key_is_rotated_without_downtime(shell: Shell, data: Path) -> None:
     """``keystead env`` prints the newest key, which cannot be revoked."""
     first = read_credentials(data).access_key_id
-    assert shell.status("revoke", first) == ExitStatus.REFUSED
-    second = shell.told("key", "root")
+    assert shell.run_for_exit_status("revoke", first) == ExitStatus.REFUSED
+    second = shell.run_for_json("key", "root")
     assert read_credentials(data).secret_access_key == second["SecretAccessKey"]
-    assert shell.status("revoke", first) == ExitStatus.DONE
-    assert shell.told("list")[0]["access_keys"] == [second["AccessKeyId"]]
+    assert shell.run_for_exit_status("revoke", first) == ExitStatus.DONE
+    assert shell.run_for_json("list")[0]["access_keys"] == [second["AccessKeyId"]]
 
 
 def test_restored_data_gets_an_access_key_again(shell: Shell, data: Path) -> None:
@@ -130,7 +132,7 @@ def test_restored_data_gets_an_access_key_again(shell: Shell, data: Path) -> Non
     assert not endpoint.should_store_credentials(data)
     endpoint.write_endpoint(data, replace(reached, isolation=endpoint.SHARED_UNIX_USER_MODE))
     assert "AWS_ACCESS_KEY_ID" not in endpoint.build_client_environment(data)
-    made = shell.told("key", "root")
+    made = shell.run_for_json("key", "root")
     assert endpoint.build_client_environment(data)["AWS_ACCESS_KEY_ID"] == made["AccessKeyId"]
 
 
@@ -141,51 +143,53 @@ def test_every_region_learns_the_root_users_new_access_key(shell: Shell, data: P
     DataDirectory(region).complete_initialization(
         Installation(account_id=ACCOUNT, region=region.name, domain="ab" * 32)
     )
-    shell.told("key", "root")
+    shell.run_for_json("key", "root")
     assert read_credentials(region) == read_credentials(data)
 
 
-def test_nobody_but_its_owner_touches_the_register(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_its_owner_can_access_the_identity_store(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     """The service could not read files that another user wrote."""
     monkeypatch.setattr("os.geteuid", lambda: 12345)
     for command in (("put", "user/alice"), ("key", "root"), ("list",)):
-        assert shell.status(*command) == ExitStatus.REFUSED
+        assert shell.run_for_exit_status(*command) == ExitStatus.REFUSED
 
 
-def test_misspelled_actions_are_told_and_listed(
+def test_misspelled_actions_are_reported_and_listed(
     shell: Shell, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """When the policy is stored, and before an upgrade that knows more."""
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Deny", "Action": "kms:Encryptt", "Resource": "*"}}')
-    assert shell.told("check") == {}
-    assert shell.status("put", "user/alice", "--boundary", str(policy)) == ExitStatus.DONE
+    assert shell.run_for_json("check") == {}
+    assert shell.run_for_exit_status("put", "user/alice", "--boundary", str(policy)) == ExitStatus.DONE
     assert "no request needs the action kms:Encryptt" in capsys.readouterr().err
-    assert shell.status("check") == ExitStatus.WAITING
+    assert shell.run_for_exit_status("check") == ExitStatus.WAITING
     assert capsys.readouterr().out == f"arn:aws:iam::{ACCOUNT}:user/alice: no request needs the action kms:Encryptt\n"
 
 
-def test_the_keys_of_the_register_are_replaced(shell: Shell, data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_keys_of_the_identity_store_are_replaced(
+    shell: Shell, data: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """All, or one alone; access keys stay valid, and copies of the former keys open nothing."""
     disk = HostDisk(data / "authentication")
     stolen = disk.read("credentials.key")
-    assert shell.told("replace-keys") == {
+    assert shell.run_for_json("replace-keys") == {
         "replaced": ["register", "sessions", "buckets", "key-stores"],
         "sessions_ended": False,
     }
     assert stolen not in [disk.read(name) for name in ("credentials.key", "credentials.key-2")]
-    assert shell.told("list")[0]["access_keys"] == [read_credentials(data).access_key_id]
-    assert shell.told("replace-keys", "--only", "buckets")["replaced"] == ["buckets"]
-    assert shell.status("replace-keys", "--only", "buckets", "--end-sessions") == ExitStatus.USAGE
-    assert shell.told("replace-keys", "--only", "sessions", "--end-sessions")["sessions_ended"] is True
-    assert shell.status("replace-keys", "--end-sessions") == ExitStatus.DONE
+    assert shell.run_for_json("list")[0]["access_keys"] == [read_credentials(data).access_key_id]
+    assert shell.run_for_json("replace-keys", "--only", "buckets")["replaced"] == ["buckets"]
+    assert shell.run_for_exit_status("replace-keys", "--only", "buckets", "--end-sessions") == ExitStatus.USAGE
+    assert shell.run_for_json("replace-keys", "--only", "sessions", "--end-sessions")["sessions_ended"] is True
+    assert shell.run_for_exit_status("replace-keys", "--end-sessions") == ExitStatus.DONE
     assert capsys.readouterr().out.splitlines() == [
         "new keys for: register, sessions, buckets, key-stores",
         "all sessions are revoked",
     ]
 
 
-def test_a_register_of_an_earlier_version_gets_keys_after_the_upgrade(shell: Shell, data: Path) -> None:
+def test_an_identity_store_of_an_earlier_version_gets_keys_after_the_upgrade(shell: Shell, data: Path) -> None:
     """Before it is finished, services of that version read the register."""
     disk = HostDisk(data / "authentication")
     register = CredentialStore(disk, SystemRandomness()).identities
@@ -194,64 +198,64 @@ def test_a_register_of_an_earlier_version_gets_keys_after_the_upgrade(shell: She
         msgpack.encode(register)
     )
     before = disk.read("credentials.sealed")
-    assert shell.status("replace-keys") == ExitStatus.REFUSED
+    assert shell.run_for_exit_status("replace-keys") == ExitStatus.REFUSED
     assert disk.read("credentials.sealed") == before
     publish_data_format_level(HostDisk(data / "domain"), 3)
-    assert shell.told("replace-keys", "--only", "sessions")["replaced"] == [
+    assert shell.run_for_json("replace-keys", "--only", "sessions")["replaced"] == [
         "register",
         "sessions",
         "buckets",
         "key-stores",
     ]
-    assert len(shell.told("list")) == 1
+    assert len(shell.run_for_json("list")) == 1
 
 
 def test_older_principals_can_be_reinstated(shell: Shell, data: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Those of a restored backup, but not those of another installation."""
     backup, other = (tmp_path_factory.mktemp(name) for name in ("backup", "other"))
-    shell.told("put", "user/ben")
-    key = shell.told("key", "user/ben")["AccessKeyId"]
+    shell.run_for_json("put", "user/ben")
+    key = shell.run_for_json("key", "user/ben")["AccessKeyId"]
     copytree(data / "authentication", backup / "authentication")
-    shell.told("remove", "user/ben")
-    shell.told("replace-keys")
-    assert shell.told("reinstate", str(backup)) == {"principals": 2}
-    assert shell.told("list")[1]["access_keys"] == [key]
+    shell.run_for_json("remove", "user/ben")
+    shell.run_for_json("replace-keys")
+    assert shell.run_for_json("reinstate", str(backup)) == {"principals": 2}
+    assert shell.run_for_json("list")[1]["access_keys"] == [key]
     CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root(AccountId("999999999999"))
-    assert shell.status("reinstate", str(other)) == ExitStatus.REFUSED
-    assert len(shell.told("list")) == 2
+    assert shell.run_for_exit_status("reinstate", str(other)) == ExitStatus.REFUSED
+    assert len(shell.run_for_json("list")) == 2
 
 
-def test_a_role_has_a_trust_policy_about_those_who_exist(shell: Shell, data: Path, tmp_path: Path) -> None:
+def test_a_trust_policy_can_name_only_existing_principals(shell: Shell, data: Path, tmp_path: Path) -> None:
     """It is stored with their unique ids. Only roles have one."""
     trust = tmp_path / "trust.json"
     alice = f"arn:aws:iam::{ACCOUNT}:user/alice"
     statement = {"Effect": "Allow", "Principal": {"AWS": alice}, "Action": "sts:AssumeRole"}
     trust.write_text(json.dumps({"Statement": statement}, indent=2))
     put = ("put", "role/app", "--trust", str(trust), "--longest", "7200")
-    assert shell.status(*put) == ExitStatus.REFUSED
-    unique_id = shell.told("put", "user/alice")["unique_id"]
-    shell.told(*put)
+    assert shell.run_for_exit_status(*put) == ExitStatus.REFUSED
+    unique_id = shell.run_for_json("put", "user/alice")["unique_id"]
+    shell.run_for_json(*put)
     (_, _, app) = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).identities
     assert json.loads(app.trust)["Statement"]["Principal"] == {"AWS": unique_id}
     assert app.longest == 7_200
-    assert shell.status("put", "user/alice", "--trust", str(trust)) == ExitStatus.REFUSED
-    assert shell.status(*put[:-1], "43201") == ExitStatus.USAGE
+    assert shell.run_for_exit_status("put", "user/alice", "--trust", str(trust)) == ExitStatus.REFUSED
+    assert shell.run_for_exit_status(*put[:-1], "43201") == ExitStatus.USAGE
 
 
-def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> None:
+def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> None:
     """Or by their own access key. Others go on."""
-    shell.told("put", "user/alice")
-    credentials = [shell.told("session", name) for name in ("user/alice", "root", "root")]
+    shell.run_for_json("put", "user/alice")
+    credentials = [shell.run_for_json("session", name) for name in ("user/alice", "root", "root")]
 
     def works() -> list[bool]:
         store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
         return [store.find(one["AccessKeyId"], one["SessionToken"].encode()) is not None for one in credentials]
 
-    shell.told("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z")
+    shell.run_for_json("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z")
     assert works() == [True, True, True]
-    shell.told("end-sessions", "user/alice")
+    shell.run_for_json("end-sessions", "user/alice")
     assert works() == [False, True, True]
-    assert shell.told("end-sessions", credentials[1]["AccessKeyId"])["ended"] == credentials[1]["AccessKeyId"]
+    assert shell.run_for_json("end-sessions", credentials[1]["AccessKeyId"])["ended"] == credentials[1]["AccessKeyId"]
     assert works() == [False, False, True]
 
 
@@ -265,24 +269,26 @@ def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> N
         ("ASIASHORT", ExitStatus.USAGE),
     ],
 )
-def test_ending_sessions_fails_for_a_name_that_no_session_can_have(name: str, status: ExitStatus, shell: Shell) -> None:
-    assert shell.status("end-sessions", name) == status
+def test_revoking_sessions_fails_for_a_name_that_no_session_can_have(
+    name: str, status: ExitStatus, shell: Shell
+) -> None:
+    assert shell.run_for_exit_status("end-sessions", name) == status
 
 
 @pytest.mark.parametrize("time", ["yesterday", "2020-01-01T00:00", "9020-01-01T00:00Z"])
-def test_sessions_end_before_a_time_in_the_past(time: str, shell: Shell) -> None:
-    assert shell.status("end-sessions", "root", "--before", time) == ExitStatus.USAGE
+def test_sessions_issued_before_a_past_time_can_be_revoked(time: str, shell: Shell) -> None:
+    assert shell.run_for_exit_status("end-sessions", "root", "--before", time) == ExitStatus.USAGE
 
 
 def test_show_prints_one_principal_with_its_policies_and_no_secret(data: Path, capsys) -> None:
     shell, policy = Shell(data, capsys), data / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"}}')
-    shell.told("put", "user/ada", "--policy", str(policy), "--tag", "team=red")
-    key = shell.told("key", "user/ada")
-    assert shell.told("show", "user/ada") in shell.told("list")
-    assert shell.status("show", "user/ada") == ExitStatus.DONE
+    shell.run_for_json("put", "user/ada", "--policy", str(policy), "--tag", "team=red")
+    key = shell.run_for_json("key", "user/ada")
+    assert shell.run_for_json("show", "user/ada") in shell.run_for_json("list")
+    assert shell.run_for_exit_status("show", "user/ada") == ExitStatus.DONE
     printed = capsys.readouterr().out
     for text in (f"arn:aws:iam::{ACCOUNT}:user/ada", key["AccessKeyId"], "team=red", '"Action": "kms:Encrypt"'):
         assert text in printed
     assert key["SecretAccessKey"] not in printed
-    assert shell.status("show", "user/nobody") == ExitStatus.NOT_FOUND
+    assert shell.run_for_exit_status("show", "user/nobody") == ExitStatus.NOT_FOUND

@@ -14,10 +14,10 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_data_format_level
 from tests.unit.admin.test_principal import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
-from tests.unit.services.authentication.test_web_identity import GITHUB, trust
+from tests.unit.services.authentication.test_web_identity import GITHUB, make_trust_policy
 
 GUARDRAIL = {"Effect": "Deny", "Action": "kms:ScheduleKeyDeletion", "Resource": "*"}
-EVERYTHING = {"Effect": "Allow", "Action": "*", "Resource": "*"}
+ALLOW_ALL_STATEMENT = {"Effect": "Allow", "Action": "*", "Resource": "*"}
 
 
 def write_policy(path: Path, *statements: dict[str, Any]) -> str:
@@ -28,13 +28,15 @@ def write_policy(path: Path, *statements: dict[str, Any]) -> str:
 
 def read_principal(shell: Shell, name: str) -> Any:
     """Return what is stored about a principal."""
-    return next(entry for entry in shell.told("list") if entry["arn"].endswith(name))
+    return next(entry for entry in shell.run_for_json("list") if entry["arn"].endswith(name))
 
 
 @pytest.fixture
-def guarded(shell: Shell, tmp_path: Path) -> Shell:
+def shell_with_guardrail(shell: Shell, tmp_path: Path) -> Shell:
     """A shell whose account has a service control policy."""
-    shell.told("put", "root", "--policy", write_policy(tmp_path / "guardrail.json", EVERYTHING, GUARDRAIL))
+    shell.run_for_json(
+        "put", "root", "--policy", write_policy(tmp_path / "guardrail.json", ALLOW_ALL_STATEMENT, GUARDRAIL)
+    )
     return shell
 
 
@@ -46,24 +48,26 @@ def type_at_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
     monkeypatch.setattr(update_principal, "is_interactive", lambda: True)
 
 
-def test_put_in_a_script_removes_and_prints_what_it_removed(guarded: Shell, capsys: pytest.CaptureFixture[str]) -> None:
-    (policy,) = read_principal(guarded, "root")["policies"]
-    assert guarded.status("put", "root", "--default-key", "alias/general") == ExitStatus.DONE
+def test_put_in_a_script_removes_and_prints_what_it_removed(
+    shell_with_guardrail: Shell, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (policy,) = read_principal(shell_with_guardrail, "root")["policies"]
+    assert shell_with_guardrail.run_for_exit_status("put", "root", "--default-key", "alias/general") == ExitStatus.DONE
     printed = capsys.readouterr()
     assert printed.out == f"arn:aws:iam::{ACCOUNT}:root\n"
     assert f"service control policy policy-1: {policy}" in printed.err
-    assert read_principal(guarded, "root")["policies"] == []
+    assert read_principal(shell_with_guardrail, "root")["policies"] == []
 
 
 @pytest.mark.parametrize(
     ("answer", "options", "left"), [("no", (), 1), ("", (), 1), ("yes", (), 0), ("no", ("--yes",), 0)]
 )
 def test_put_on_a_terminal_asks_first(
-    guarded: Shell, monkeypatch: pytest.MonkeyPatch, answer: str, options: tuple[str, ...], left: int
+    shell_with_guardrail: Shell, monkeypatch: pytest.MonkeyPatch, answer: str, options: tuple[str, ...], left: int
 ) -> None:
     type_at_terminal(monkeypatch, answer)
-    status = guarded.status("put", "root", "--default-key", "alias/general", *options)
-    root = read_principal(guarded, "root")
+    status = shell_with_guardrail.run_for_exit_status("put", "root", "--default-key", "alias/general", *options)
+    root = read_principal(shell_with_guardrail, "root")
     assert (status != ExitStatus.DONE, len(root["policies"]), root["default_key"] == "") == (
         bool(left),
         left,
@@ -72,19 +76,24 @@ def test_put_on_a_terminal_asks_first(
 
 
 def test_put_asks_nothing_if_it_removes_nothing(
-    guarded: Shell, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    shell_with_guardrail: Shell, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     type_at_terminal(monkeypatch, "no")
-    guarded.told("put", "root", "--policy", str(tmp_path / "guardrail.json"), "--default-key", "alias/general")
-    guarded.told("put", "user/new")
+    shell_with_guardrail.run_for_json(
+        "put", "root", "--policy", str(tmp_path / "guardrail.json"), "--default-key", "alias/general"
+    )
+    shell_with_guardrail.run_for_json("put", "user/new")
 
 
 def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: Path) -> None:
-    first, second = write_policy(tmp_path / "first", EVERYTHING), write_policy(tmp_path / "second", GUARDRAIL)
-    expected = shell.told(
+    first, second = write_policy(tmp_path / "first", ALLOW_ALL_STATEMENT), write_policy(tmp_path / "second", GUARDRAIL)
+    expected = shell.run_for_json(
         "put", "user/ada", "--policy", first, "--boundary", first, "--tag", "team=red", "--tag", "a=b"
     )
-    (allowing,), (denying,) = expected["policies"], shell.told("put", "user/bob", "--policy", second)["policies"]
+    (allowing,), (denying,) = (
+        expected["policies"],
+        shell.run_for_json("put", "user/bob", "--policy", second)["policies"],
+    )
     for options, changes in (
         (("--default-key", "alias/general"), {"default_key": "alias/general"}),
         (("--tag", "Team=blue"), {"tags": {"a": "b", "Team": "blue"}}),
@@ -95,31 +104,33 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         (("--remove", "boundary"), {"boundary": ""}),
     ):
         expected |= changes
-        assert shell.told("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
+        assert shell.run_for_json("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
 
 
 @pytest.mark.parametrize(
     "arguments",
     [("root",), ("user/nobody", "--tag", "a=b"), ("root", "--remove-tag", "a"), ("root", "--default-key", "no key")],
 )
-def test_a_wrong_update_changes_nothing(guarded: Shell, arguments: tuple[str, ...]) -> None:
-    before = guarded.told("list")
-    assert guarded.status("update", *arguments) != ExitStatus.DONE
-    assert guarded.told("list") == before
+def test_a_wrong_update_changes_nothing(shell_with_guardrail: Shell, arguments: tuple[str, ...]) -> None:
+    before = shell_with_guardrail.run_for_json("list")
+    assert shell_with_guardrail.run_for_exit_status("update", *arguments) != ExitStatus.DONE
+    assert shell_with_guardrail.run_for_json("list") == before
 
 
 def test_check_lists_statements_whose_meaning_has_changed(shell: Shell, tmp_path: Path) -> None:
     publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
-    shell.told("replace-keys")
+    shell.run_for_json("replace-keys")
     listing = {"Effect": "Deny", "Action": "s3:List*", "Resource": "arn:aws:s3:::*"}
-    shell.told("put", "user/changed", "--policy", write_policy(tmp_path / "changed", EVERYTHING, listing))
+    shell.run_for_json(
+        "put", "user/changed", "--policy", write_policy(tmp_path / "changed", ALLOW_ALL_STATEMENT, listing)
+    )
     unchanged = (listing | {"Resource": "*"}, listing | {"Action": "s3:GetObject"})
-    shell.told("put", "user/unchanged", "--policy", write_policy(tmp_path / "unchanged", *unchanged))
-    shell.told("issuer", "put", GITHUB, "--audience", "keystead")
-    admitted = json.loads(trust().replace("111122223333", "123456789012"))["Statement"]
+    shell.run_for_json("put", "user/unchanged", "--policy", write_policy(tmp_path / "unchanged", *unchanged))
+    shell.run_for_json("issuer", "put", GITHUB, "--audience", "keystead")
+    admitted = json.loads(make_trust_policy().replace("111122223333", "123456789012"))["Statement"]
     nested = admitted | {"Effect": "Deny", "Condition": {"StringEquals": {f"{GITHUB}:realm_access.roles": "guest"}}}
-    shell.told("put", "role/changed", "--trust", write_policy(tmp_path / "trust", admitted, nested))
-    found = {arn.rpartition(":")[2]: lines for arn, lines in shell.told("check").items()}
+    shell.run_for_json("put", "role/changed", "--trust", write_policy(tmp_path / "trust", admitted, nested))
+    found = {arn.rpartition(":")[2]: lines for arn, lines in shell.run_for_json("check").items()}
     assert found.keys() == {"user/changed", "role/changed"}
     assert ["statement 2 now applies to s3:ListAllMyBuckets" in line for line in found["user/changed"]] == [True]
     assert ["realm_access.roles" in line for line in found["role/changed"]] == [True]

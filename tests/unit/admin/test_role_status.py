@@ -38,7 +38,7 @@ def configure(*roles: str) -> None:
         Path(f"{role}.toml").write_text(f'monitoring = "unix:{role}.sock"\n')
 
 
-def test_roles_that_were_added_by_hand_are_checked() -> None:
+def test_manually_added_services_are_checked() -> None:
     """Nothing but their own files names them, so the metrics exporter lacks them too."""
     configure("identity", "events", "storage", "cryptography")
     Path("metrics.toml").write_text('port = 1\n[processes]\nstorage = "unix:storage.sock"\n')
@@ -57,7 +57,7 @@ def test_roles_that_were_added_by_hand_are_checked() -> None:
 
 
 @pytest.mark.parametrize("listening", ["front end", "coordinator", "nothing"])
-def test_a_service_that_is_too_slow_is_not_said_to_be_stopped(tmp_path: Path, listening: str) -> None:
+def test_a_slow_service_is_not_reported_as_stopped(tmp_path: Path, listening: str) -> None:
     with socket.socket() as front_end, listen_silently(f"run/{listening}.sock"):
         front_end.bind(("127.0.0.1", 0))
         if listening == "front end":
@@ -68,7 +68,7 @@ def test_a_service_that_is_too_slow_is_not_said_to_be_stopped(tmp_path: Path, li
     assert (report.healthy, report.problems[0].what) == (False, expected)
 
 
-def test_health_does_not_say_that_a_slow_role_is_stopped(capsys: pytest.CaptureFixture[str]) -> None:
+def test_health_does_not_report_a_slow_service_as_stopped(capsys: pytest.CaptureFixture[str]) -> None:
     configure("events")
     with listen_silently("events.sock"):
         health.show_health(Path("events.toml"), live=True, newest_domain=False, as_json=False)

@@ -51,7 +51,9 @@ STATUS = RotationStatus(
     trouble="",
     counts=(),
 )
-NEVER = msgspec.structs.replace(STATUS, number=0, orders=0, stage="", cause="", left=0, done=0, old=(), new=None)
+STATUS_WITHOUT_ROTATION = msgspec.structs.replace(
+    STATUS, number=0, orders=0, stage="", cause="", left=0, done=0, old=(), new=None
+)
 
 
 class FakeCoordinator(ChannelHandler):
@@ -106,7 +108,7 @@ def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     loop.close()
 
 
-def keystead(*arguments: object) -> int:
+def run_rotation_command(*arguments: object) -> int:
     """Run a command."""
     return run_cli(["rotation", *(str(one) for one in arguments)])
 
@@ -122,81 +124,81 @@ def keystead(*arguments: object) -> int:
         (["throttle", "250"], RotationAction.THROTTLE, 2, 3, 250),
     ],
 )
-def test_an_order_is_signed_for_this_rotation_and_moment(
+def test_a_rotation_command_is_signed_for_the_current_rotation_and_time(
     data: Path, arguments: list[str], action: RotationAction, number: int, orders: int, limit: int
 ) -> None:
     """The order names the rotation and the number of former orders."""
-    assert keystead(*arguments, "--data", data) == 0
+    assert run_rotation_command(*arguments, "--data", data) == 0
     (given,) = FakeCoordinator.orders
     assert (given.action, given.rotation, given.orders, given.limit) == (action, number, orders, limit)
 
 
-def test_a_denial_is_told(data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_denial_is_reported(data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """The error says what to do next."""
     monkeypatch.setattr(FakeCoordinator, "denies", True)
-    assert keystead("pause", "--data", data) == ExitStatus.REFUSED
+    assert run_rotation_command("pause", "--data", data) == ExitStatus.REFUSED
     assert "no rotation is under way" in capsys.readouterr().err
 
 
-def test_status_is_for_people_and_for_programs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_is_printed_as_text_and_as_json(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The output has progress, rate and time left."""
-    assert keystead("status", "--data", data) == 0
+    assert run_rotation_command("status", "--data", data) == 0
     printed = capsys.readouterr().out
     assert "rotation 2 (ordered): resealing" in printed
     assert "1000 rewrapped, 9000 left (450 per second, at most 500, 20 s left)" in printed
     assert "4 keys marked for shredding are not rewrapped" in printed
     assert "a backup is to be made" in printed
-    assert keystead("status", "--data", data, "--json") == 0
+    assert run_rotation_command("status", "--data", data, "--json") == 0
     report = json.loads(capsys.readouterr().out)
     assert (report["left"], report["rate"], report["seconds_left"], report["new"]) == (9000, 450, 20, "01" * 16)
 
 
-def test_refusals_under_a_retired_domain_key_are_told(
+def test_rejected_requests_under_a_retired_domain_key_are_reported(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Refused requests reveal forgotten keys while the domain key can still be reinstated."""
     counts = (DomainKeyUsageCounts(bytes(16), 70, 3), DomainKeyUsageCounts(bytes([1]) * 16, 80, 0))
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, stage="retired", counts=counts))
-    assert keystead("status", "--data", data) == 0
+    assert run_rotation_command("status", "--data", data) == 0
     (told,) = [line for line in capsys.readouterr().out.splitlines() if line.startswith("refused")]
     assert "3 requests" in told
     assert told.endswith(f"reinstate-domain-key {'00' * 16}")
-    assert keystead("status", "--data", data, "--json") == 0
+    assert run_rotation_command("status", "--data", data, "--json") == 0
     uses = json.loads(capsys.readouterr().out)["uses"]
     assert [(one["operations"], one["refusals"]) for one in uses] == [(70, 3), (80, 0)]
 
 
-def test_when_nothing_needs_the_old_domain_key_the_last_step_is_told(
+def test_the_last_step_is_shown_when_nothing_needs_the_old_domain_key(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The drop needs a quorum, so the output names the command."""
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, stage="retired", obstacles=()))
-    assert keystead("status", "--data", data) == 0
+    assert run_rotation_command("status", "--data", data) == 0
     assert f"next: keystead domain request drop-domain-key {STATUS.old[0].hex()}" in capsys.readouterr().out
 
 
-def test_an_order_is_answered_with_how_it_is_then(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_rotation_command_prints_the_resulting_status(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """JSON output has the same."""
-    assert keystead("pause", "--data", data, "--json") == ExitStatus.DONE
+    assert run_rotation_command("pause", "--data", data, "--json") == ExitStatus.DONE
     assert json.loads(capsys.readouterr().out)["stage"] == "resealing"
 
 
 @pytest.mark.parametrize(
     "change", [{"paused": True}, {"trouble": "module-2 does not answer"}, {"left": 0, "stage": "resealed"}]
 )
-def test_following_ends_when_it_does_not_go_on(
+def test_status_follow_exits_when_the_rotation_stops_progressing(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], change: dict[str, object]
 ) -> None:
     """The exit status says that somebody must act."""
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, **change))
-    assert keystead("status", "--data", data, "--follow") == (
+    assert run_rotation_command("status", "--data", data, "--follow") == (
         ExitStatus.DONE if "left" in change else ExitStatus.WAITING
     )
     printed = capsys.readouterr().out
     assert ("paused" in printed, "module-2" in printed) == ("paused" in change, "trouble" in change)
 
 
-def test_without_any_rotation_the_first_step_is_told(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_first_step_is_shown_if_there_was_no_rotation(capsys: pytest.CaptureFixture[str]) -> None:
     """The output only names the first command."""
-    print_rotation(build_rotation_report(NEVER))
+    print_rotation(build_rotation_report(STATUS_WITHOUT_ROTATION))
     assert capsys.readouterr().out == "no domain key has been rotated yet; next: keystead rotation begin\n"

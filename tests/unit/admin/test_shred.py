@@ -40,83 +40,94 @@ class FakePeers(LocalServicesClient):
 
 
 @pytest.fixture(scope="module")
-def story() -> ShreddedKey:
+def shredded_key() -> ShreddedKey:
     """Return a key that was shredded, and whose domain key was dropped."""
     return ShreddedKey().rotate()
 
 
-def signed(story: ShreddedKey, host: int) -> ShreddingReceiptResponse:
+def request_module_signature(story: ShreddedKey, host: int) -> ShreddingReceiptResponse:
     """Return the signature of a module."""
     answer = story.request_receipt(host)
     assert isinstance(answer, ShreddingReceiptResponse)
     return answer
 
 
-def gathered(story: ShreddedKey, answers: Answers) -> dict[bytes, ShreddingReceiptResponse]:
+def gather_module_signatures(story: ShreddedKey, answers: Answers) -> dict[bytes, ShreddingReceiptResponse]:
     """Gather the signatures of these modules."""
     question = SignReceipt(b"", {}, story.domain.operators["officer"].id, b"")
     return receipts._collect_signatures(story.domain.state, question, FakePeers(answers))  # noqa: SLF001 - what decides
 
 
-def test_a_module_that_is_no_member_does_not_spoil_a_receipt(story: ShreddedKey) -> None:
+def test_a_non_member_does_not_invalidate_a_receipt(shredded_key: ShreddedKey) -> None:
     """A module may wait to be added, or be down without being a member."""
-    found = gathered(
-        story,
-        {"1": signed(story, 0), "2": NoDomain("blank"), "3": signed(story, 1), "4": PeerUnavailable("down")},
+    found = gather_module_signatures(
+        shredded_key,
+        {
+            "1": request_module_signature(shredded_key, 0),
+            "2": NoDomain("blank"),
+            "3": request_module_signature(shredded_key, 1),
+            "4": PeerUnavailable("down"),
+        },
     )
-    assert found.keys() == story.domain.state.active_member_ids
+    assert found.keys() == shredded_key.domain.state.active_member_ids
 
 
 @pytest.mark.parametrize(
     ("other", "told"),
     [(PeerUnavailable("down"), "did not sign"), (NotShredded("not yet"), "refused to sign: not yet")],
 )
-def test_a_member_that_does_not_sign_is_told(story: ShreddedKey, other: Refusal | PeerUnavailable, told: str) -> None:
+def test_a_member_that_does_not_sign_is_reported(
+    shredded_key: ShreddedKey, other: Refusal | PeerUnavailable, told: str
+) -> None:
     """A receipt needs the signatures of all active members."""
     with pytest.raises(OperatorError, match=told):
-        gathered(story, {"1": signed(story, 0), "2": other})
+        gather_module_signatures(shredded_key, {"1": request_module_signature(shredded_key, 0), "2": other})
 
 
-def test_a_signature_counts_for_whose_it_is(story: ShreddedKey) -> None:
+def test_duplicate_and_invalid_signatures_do_not_count(shredded_key: ShreddedKey) -> None:
     """A module at two addresses counts once, and an invalid signature never."""
-    mine = signed(story, 0)
+    mine = request_module_signature(shredded_key, 0)
     forged = ShreddingReceiptResponse(mine.body, bytes(len(mine.signature)))
     for other in (mine, forged):
         with pytest.raises(OperatorError, match="did not sign"):
-            gathered(story, {"1": mine, "2": other})
+            gather_module_signatures(shredded_key, {"1": mine, "2": other})
 
 
-def test_members_at_different_versions_sign_no_common_receipt(story: ShreddedKey) -> None:
+def test_members_at_different_versions_sign_no_common_receipt(shredded_key: ShreddedKey) -> None:
     """Their lists of former holders of the domain key differ."""
-    mine = signed(story, 0)
+    mine = request_module_signature(shredded_key, 0)
     with pytest.raises(OperatorError, match="different versions"):
         receipts._combine_responses({b"1": mine, b"2": ShreddingReceiptResponse(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
 
 
 def test_a_receipt_is_verified_with_the_domains_documents_alone(
-    story: ShreddedKey, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    shredded_key: ShreddedKey, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Exit status 0 means complete. A region that was given up is named; a changed receipt is invalid."""
     disk = HostDisk(tmp_path / "domain", public=True)
-    for version in range(1 + len(story.tokens)):
-        story.domain.publish(disk, version)
-    where = DomainDocumentLocation(data=tmp_path, directory=tmp_path / "domain", domain=story.domain.state.domain.hex())
+    for version in range(1 + len(shredded_key.tokens)):
+        shredded_key.domain.publish(disk, version)
+    where = DomainDocumentLocation(
+        data=tmp_path, directory=tmp_path / "domain", domain=shredded_key.domain.state.domain.hex()
+    )
     receipt = tmp_path / "one.receipt"
-    receipt.write_bytes(story.receipt())
+    receipt.write_bytes(shredded_key.collect_signed_receipt())
     assert verify_receipt(where, receipt, as_json=True) == 0
     told = json.loads(capsys.readouterr().out)
     assert (told["status"], told["outstanding"]) == ("SHRED_COMPLETE", [])
-    assert told["key"].endswith(f":key/{story.key}")
+    assert told["key"].endswith(f":key/{shredded_key.key}")
     assert verify_receipt(where, receipt, as_json=False) == 0
     assert "does not protect against a copy of the disk" in capsys.readouterr().out
-    body = msgspec.structs.replace(RECEIPT_BODY_CODEC.decode(signed(story, 0).body), given_up="us-west-2")
-    members = [host.module.identity for host in story.domain.hosts]
+    body = msgspec.structs.replace(
+        RECEIPT_BODY_CODEC.decode(request_module_signature(shredded_key, 0).body), given_up="us-west-2"
+    )
+    members = [host.module.identity for host in shredded_key.domain.hosts]
     named = RECEIPT_BODY_CODEC.encode(body)
     receipt.write_bytes(
         encode_receipt(named, [sign_receipt_body(named, member.id, member.signing) for member in members])
     )
     assert verify_receipt(where, receipt, as_json=False) == 0
     assert "the primary key in us-west-2 never confirmed" in capsys.readouterr().out
-    receipt.write_bytes(story.receipt()[:-1])
+    receipt.write_bytes(shredded_key.collect_signed_receipt()[:-1])
     with pytest.raises(OperatorError, match="not a valid receipt"):
         verify_receipt(where, receipt, as_json=False)

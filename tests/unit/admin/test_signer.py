@@ -25,7 +25,7 @@ def data(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> Any:
+def run_for_json(capsys: pytest.CaptureFixture[str], *arguments: str) -> Any:
     """Return the JSON that a command prints."""
     capsys.readouterr()
     assert run_cli([*arguments, "--json"]) == ExitStatus.DONE
@@ -34,37 +34,39 @@ def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> Any:
 
 def test_a_signer_needs_no_service(capsys: pytest.CaptureFixture[str]) -> None:
     """Clients can load what it prints, and its public half has the key that they sign with."""
-    made = printed(capsys, "signer", "--data", "/nowhere")
+    made = run_for_json(capsys, "signer", "--data", "/nowhere")
     public = derive_public_key(made["AccessKeyId"], made["SecretAccessKey"].encode())
     assert made["Version"] == 1
     assert made["PublicHalf"] == f"{made['AccessKeyId']}:{b64encode(public).decode()}"
     assert made["SignedWith"] == sha256(public).hex()
 
 
-def test_only_the_public_half_reaches_the_register(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_the_public_key_reaches_the_identity_store(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Whether its owner is at the host, or an operator registers it."""
-    here = printed(capsys, "signer", "--register", "root", "--data", str(data))
+    here = run_for_json(capsys, "signer", "--register", "root", "--data", str(data))
     run_cli(["principal", "put", "user/alice", "--data", str(data)])
-    elsewhere = printed(capsys, "signer")
-    added = printed(capsys, "principal", "key", "user/alice", "--public", elsewhere["PublicHalf"], "--data", str(data))
+    elsewhere = run_for_json(capsys, "signer")
+    added = run_for_json(
+        capsys, "principal", "key", "user/alice", "--public", elsewhere["PublicHalf"], "--data", str(data)
+    )
     assert added == {"registered": elsewhere["AccessKeyId"]}
-    root, alice = printed(capsys, "principal", "list", "--data", str(data))
+    root, alice = run_for_json(capsys, "principal", "list", "--data", str(data))
     assert root["signers"] == {here["AccessKeyId"]: here["SignedWith"]}
     assert alice["signers"] == {elsewhere["AccessKeyId"]: elsewhere["SignedWith"]}
     stored = repr(CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current)
     assert here["SecretAccessKey"] not in stored
 
 
-def test_registering_a_key_ends_its_earlier_sessions(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_registering_a_key_revokes_its_earlier_sessions(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It may have been registered and revoked before."""
-    key_id = printed(capsys, "signer", "--register", "root", "--data", str(data))["AccessKeyId"]
+    key_id = run_for_json(capsys, "signer", "--register", "root", "--data", str(data))["AccessKeyId"]
     stored = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current
     assert [entry.name for entry in stored.ended] == [key_id]
 
 
 def test_an_access_key_is_registered_once(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """For one principal. Anything but a public half is refused."""
-    half = printed(capsys, "signer", "--register", "root", "--data", str(data))["PublicHalf"]
+    half = run_for_json(capsys, "signer", "--register", "root", "--data", str(data))["PublicHalf"]
     run_cli(["principal", "put", "user/alice", "--data", str(data)])
     register = ["principal", "key", "user/alice", "--data", str(data), "--public"]
     assert run_cli([*register, half]) == ExitStatus.REFUSED

@@ -20,7 +20,9 @@ from keystead.host.endpoint import (
 )
 
 
-def test_a_trouble_is_shown_as_it_was_told(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_message_is_shown_verbatim(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Brackets in a message are not interpreted as markup."""
     monkeypatch.setenv("COLUMNS", "200")
     module = ModuleReport("module-1", "00" * 16, "unreachable", None, "[/red] no such [bold]file")
@@ -40,7 +42,7 @@ def test_a_trouble_is_shown_as_it_was_told(capsys: pytest.CaptureFixture[str], m
     assert module.trouble in capsys.readouterr().out
 
 
-def test_the_service_is_asked_where_it_listens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_service_is_queried_at_its_listening_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The URL for clients may not lead to this host from within."""
     asked: list[tuple[str, int]] = []
 
@@ -56,7 +58,7 @@ def test_the_service_is_asked_where_it_listens(tmp_path: Path, monkeypatch: pyte
     assert asked == [("127.0.0.1", 7600)]
 
 
-def test_clocks_that_differ_are_a_warning_where_proofs_fail() -> None:
+def test_clock_skew_that_breaks_authentication_causes_a_warning() -> None:
     """From five seconds on."""
     others = [
         metrics.HOST_CLOCK_OFFSET_METRIC.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))
@@ -67,7 +69,7 @@ def test_clocks_that_differ_are_a_warning_where_proofs_fail() -> None:
     assert host_status.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
 
 
-def test_the_front_end_is_asked_wherever_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_front_end_is_queried_wherever_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under ``keystead up`` in the data directory; under a service manager where the coordinator is, too."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
@@ -77,7 +79,7 @@ def test_the_front_end_is_asked_wherever_it_runs(tmp_path: Path, monkeypatch: py
     assert address(service_names.FRONT_END_SERVICE) == "unix:/run/keystead/cryptography/monitoring"
 
 
-def test_a_certificate_that_ends_soon_is_a_warning() -> None:
+def test_a_certificate_that_expires_soon_causes_a_warning() -> None:
     """From two weeks on, like the alert."""
     day = 86_400
     told = [
@@ -90,7 +92,7 @@ def test_a_certificate_that_ends_soon_is_a_warning() -> None:
     assert "has ended" in warnings[2]
 
 
-def test_other_hosts_that_need_care_are_named() -> None:
+def test_other_hosts_that_need_attention_are_named() -> None:
     """Nobody has to look at each host to know that all is well."""
     told = monitoring.MonitoringReport(
         "",
@@ -118,7 +120,7 @@ def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
     ]
 
 
-def test_an_older_register_in_the_database_is_told() -> None:
+def test_an_outdated_identity_store_in_the_database_is_reported() -> None:
     """So is a register with the one key of version 0.2."""
     own, went_back = metrics.IDENTITY_STORE_UPGRADED_METRIC, metrics.IDENTITY_STORE_ROLLBACKS_METRIC
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
@@ -155,7 +157,7 @@ def test_front_ends_of_the_first_version_are_understood() -> None:
     assert asyncio.run(parts()) == {"modules": True}
 
 
-def test_one_of_several_processes_that_does_not_work_is_a_warning() -> None:
+def test_one_failing_process_of_several_causes_a_warning() -> None:
     """The others do its work. If there is only one, the problems tell."""
     ready, waiting = monitoring.MonitoringReport("", ()), monitoring.MonitoringReport("not working: modules", ())
     assert host_status.find_process_warnings({"cryptography": waiting}) == []
@@ -168,7 +170,7 @@ def test_one_of_several_processes_that_does_not_work_is_a_warning() -> None:
     ]
 
 
-def test_a_host_with_more_cores_than_modules_is_told_to_add_some() -> None:
+def test_adding_modules_is_advised_on_a_host_with_more_cores_than_modules() -> None:
     """Front ends follow the machine; only people add modules."""
     assert host_status.find_module_count_warnings(1, 1) == host_status.find_module_count_warnings(4, 4) == []
     assert "4 security modules and has 2" in host_status.find_module_count_warnings(4, 2)[0]

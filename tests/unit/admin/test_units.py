@@ -46,7 +46,7 @@ def test_units_see_no_program_in_a_home_directory(tmp_path: Path, monkeypatch: p
     assert not (tmp_path / "units").exists()
 
 
-def test_a_command_that_fails_says_why() -> None:
+def test_a_failed_command_reports_the_reason() -> None:
     with pytest.raises(OperatorError, match="failed: no such unit"):
         systemd_units.run_command("python3", "-c", "raise SystemExit('no such unit')")
 

@@ -17,7 +17,7 @@ from keystead.host.service_names import write_hsm_configuration
 from tests.certificates import create_localhost_certificate
 
 
-def options(data: Path, **changed: Any) -> UpOptions:
+def make_options(data: Path, **changed: Any) -> UpOptions:
     """Return options with these changes."""
     chosen: dict[str, Any] = {
         "data": data,
@@ -35,14 +35,14 @@ def options(data: Path, **changed: Any) -> UpOptions:
     return UpOptions(**chosen | changed)
 
 
-def regions(directory: DataDirectory, *asked: str) -> tuple[str, ...]:
+def list_planned_regions(directory: DataDirectory, *asked: str) -> tuple[str, ...]:
     """Return the regions of a start with these options."""
-    plan = build_plan(directory, options(directory.path, regions=asked), 3, 7600)
+    plan = build_plan(directory, make_options(directory.path, regions=asked), 3, 7600)
     assert StartupPlan.from_json(plan.to_json()) == plan
     return plan.regions
 
 
-def completed(path: Path, region: str) -> DataDirectory:
+def make_initialized_directory(path: Path, region: str) -> DataDirectory:
     """Return a region's directory after a completed first start."""
     directory = DataDirectory(path)
     directory.prepare()
@@ -51,39 +51,39 @@ def completed(path: Path, region: str) -> DataDirectory:
     return directory
 
 
-def test_the_first_start_takes_the_regions_as_they_are_named(tmp_path: Path) -> None:
+def test_the_first_start_uses_the_given_regions(tmp_path: Path) -> None:
     """Each region counts once, the first one first; there is a default."""
-    assert regions(DataDirectory(tmp_path)) == ("us-east-1",)
+    assert list_planned_regions(DataDirectory(tmp_path)) == ("us-east-1",)
     asked = ("eu-west-1", "ap-south-1", "eu-west-1")
-    assert regions(DataDirectory(tmp_path), *asked) == ("eu-west-1", "ap-south-1")
+    assert list_planned_regions(DataDirectory(tmp_path), *asked) == ("eu-west-1", "ap-south-1")
 
 
-def test_later_starts_serve_what_is_there_and_what_comes(tmp_path: Path) -> None:
+def test_later_starts_serve_existing_and_added_regions(tmp_path: Path) -> None:
     """Existing regions need not be named. To add one, name the first region as well."""
-    directory = completed(tmp_path, "eu-west-1")
-    completed(tmp_path / REGIONS_DIRECTORY / "us-east-1", "us-east-1")
-    assert regions(directory) == regions(directory, "eu-west-1") == ("eu-west-1", "us-east-1")
-    assert regions(directory, "eu-west-1", "ap-south-1") == ("eu-west-1", "us-east-1", "ap-south-1")
+    directory = make_initialized_directory(tmp_path, "eu-west-1")
+    make_initialized_directory(tmp_path / REGIONS_DIRECTORY / "us-east-1", "us-east-1")
+    assert list_planned_regions(directory) == list_planned_regions(directory, "eu-west-1") == ("eu-west-1", "us-east-1")
+    assert list_planned_regions(directory, "eu-west-1", "ap-south-1") == ("eu-west-1", "us-east-1", "ap-south-1")
     with pytest.raises(OperatorError, match="created for region eu-west-1"):
-        regions(directory, "ap-south-1")
+        list_planned_regions(directory, "ap-south-1")
     with pytest.raises(OperatorError, match="is not a region"):
-        regions(directory, "eu-west-1", "../elsewhere")
+        list_planned_regions(directory, "eu-west-1", "../elsewhere")
 
 
 @pytest.mark.parametrize("name", ["eu-fips-1", "fips-eu-1"])
-def test_a_new_region_has_a_name_that_clients_keep(tmp_path: Path, name: str) -> None:
+def test_a_new_region_cannot_have_a_name_that_aws_sdks_rewrite(tmp_path: Path, name: str) -> None:
     """AWS SDKs rewrite these. A region that has such a name already still starts."""
     with pytest.raises(OperatorError, match="AWS SDKs remove 'fips-'"):
-        regions(DataDirectory(tmp_path / "new"), name)
-    assert regions(completed(tmp_path / "old", name)) == (name,)
+        list_planned_regions(DataDirectory(tmp_path / "new"), name)
+    assert list_planned_regions(make_initialized_directory(tmp_path / "old", name)) == (name,)
 
 
 ONE, OTHER = (f"postgresql://keystead@db.example/{name}" for name in ("one", "other"))
 
 
-def databases(directory: DataDirectory, regions: tuple[str, ...], *urls: str) -> dict[str, str]:
+def list_planned_databases(directory: DataDirectory, regions: tuple[str, ...], *urls: str) -> dict[str, str]:
     """Return the databases of the regions that a start with these options creates."""
-    plan = build_plan(directory, options(directory.path, regions=regions, databases=urls), 3, 7600)
+    plan = build_plan(directory, make_options(directory.path, regions=regions, databases=urls), 3, 7600)
     return dict(plan.repositories)
 
 
@@ -91,115 +91,127 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
     """In the order in which regions are named. A later start names those of the first one, or none."""
     both = ("eu-west-1", "us-east-1")
     directory = DataDirectory(tmp_path)
-    assert databases(directory, (), ONE) == {"us-east-1": ONE}
-    assert databases(directory, both, ONE, OTHER) == {"eu-west-1": ONE, "us-east-1": OTHER}
+    assert list_planned_databases(directory, (), ONE) == {"us-east-1": ONE}
+    assert list_planned_databases(directory, both, ONE, OTHER) == {"eu-west-1": ONE, "us-east-1": OTHER}
     for urls in ((ONE,), (ONE, ONE)):
         with pytest.raises(OperatorError, match="each region needs its own database"):
-            databases(directory, both, *urls)
+            list_planned_databases(directory, both, *urls)
     with pytest.raises(OperatorError, match="more databases than regions"):
-        databases(directory, (), ONE, OTHER)
-    completed(tmp_path, "eu-west-1").replace_installation_record(
+        list_planned_databases(directory, (), ONE, OTHER)
+    make_initialized_directory(tmp_path, "eu-west-1").replace_installation_record(
         Installation(account_id="123456789012", region="eu-west-1", domain="ab" * 32, repository=ONE)
     )
-    assert databases(directory, ()) == databases(directory, (), ONE) == {}
-    assert databases(directory, both, ONE, OTHER) == {"us-east-1": OTHER}
+    assert list_planned_databases(directory, ()) == list_planned_databases(directory, (), ONE) == {}
+    assert list_planned_databases(directory, both, ONE, OTHER) == {"us-east-1": OTHER}
     with pytest.raises(OperatorError, match="each region needs its own database"):
-        databases(directory, both)
+        list_planned_databases(directory, both)
     with pytest.raises(OperatorError, match="the keys of eu-west-1 are not stored in the database that you specified"):
-        databases(directory, (), OTHER)
+        list_planned_databases(directory, (), OTHER)
 
 
 WILDCARD = x509.DNSName("*.example.com")
 NAME = x509.DNSName("keys.example.com")
 LOOPBACK = x509.IPAddress(ip_address("127.0.0.1"))
 LOOPBACK_6 = x509.IPAddress(ip_address("::1"))
-EVERYWHERE = str(ip_address(0))
+WILDCARD_ADDRESS = str(ip_address(0))
 
 
 @pytest.mark.parametrize(
     ("host", "names", "endpoint"),
     [
         pytest.param("127.0.0.1", [NAME], "https://keys.example.com:7600", id="the name in the certificate"),
-        pytest.param(EVERYWHERE, [LOOPBACK, WILDCARD, NAME], "https://keys.example.com:7600", id="a name, no wildcard"),
-        pytest.param(EVERYWHERE, [WILDCARD, LOOPBACK_6], "https://[::1]:7600", id="an address where there is no name"),
+        pytest.param(
+            WILDCARD_ADDRESS, [LOOPBACK, WILDCARD, NAME], "https://keys.example.com:7600", id="a name, no wildcard"
+        ),
+        pytest.param(
+            WILDCARD_ADDRESS, [WILDCARD, LOOPBACK_6], "https://[::1]:7600", id="an address where there is no name"
+        ),
         pytest.param("127.0.0.1", [NAME, LOOPBACK], "https://127.0.0.1:7600", id="where it listens, if that is in it"),
         pytest.param(
             "keys.example.com", [WILDCARD], "https://keys.example.com:7600", id="where it listens, by wildcard"
         ),
-        pytest.param(EVERYWHERE, [WILDCARD], "https://localhost:7600", id="this host, where it listens everywhere"),
+        pytest.param(
+            WILDCARD_ADDRESS, [WILDCARD], "https://localhost:7600", id="this host, where it listens everywhere"
+        ),
         pytest.param("::", [WILDCARD], "https://localhost:7600", id="likewise"),
     ],
 )
-def test_clients_are_told_a_host_that_the_certificate_is_for(
+def test_the_advertised_host_matches_the_certificate(
     tmp_path: Path, host: str, names: list[x509.GeneralName], endpoint: str
 ) -> None:
     """With TLS the URL has a name from the certificate, and never an unspecified address."""
     certificate, key = create_localhost_certificate(tmp_path, *names)
-    chosen = options(tmp_path / "data", host=host, tls_cert=certificate, tls_key=key)
+    chosen = make_options(tmp_path / "data", host=host, tls_cert=certificate, tls_key=key)
     assert build_plan(DataDirectory(tmp_path / "data"), chosen, 3, 7600).endpoint == endpoint
 
 
-def other_key(folder: Path) -> Path:
+def make_mismatched_key(folder: Path) -> Path:
     """Return the key of another certificate."""
     folder.mkdir()
     return create_localhost_certificate(folder)[1]
 
 
-UNUSABLE: dict[str, tuple[Callable[[Path], dict[str, Any]], str]] = {
+UNUSABLE_FILE_CASES: dict[str, tuple[Callable[[Path], dict[str, Any]], str]] = {
     "a certificate that is none": (
         lambda folder: dict.fromkeys(("tls_cert", "tls_key"), create_localhost_certificate(folder)[1]),
         "they are not both PEM",
     ),
     "a key of another certificate": (
-        lambda folder: {"tls_cert": create_localhost_certificate(folder)[0], "tls_key": other_key(folder / "other")},
+        lambda folder: {
+            "tls_cert": create_localhost_certificate(folder)[0],
+            "tls_key": make_mismatched_key(folder / "other"),
+        },
         "the key belongs to another certificate",
     ),
     "a root of trust that is none": (
         lambda folder: {"attestation_roots": (create_localhost_certificate(folder)[1],)},
         "the roots of trust cannot be used",
     ),
-    "key stores with a typo": (lambda folder: {"key_stores": written(folder, "proxis = {}")}, "unknown field `proxis`"),
+    "key stores with a typo": (
+        lambda folder: {"key_stores": write_key_stores_file(folder, "proxis = {}")},
+        "unknown field `proxis`",
+    ),
     "a proxy without a port": (
-        lambda folder: {"key_stores": written(folder, 'proxies = {"xks.example.org" = "10.0.0.7"}')},
+        lambda folder: {"key_stores": write_key_stores_file(folder, 'proxies = {"xks.example.org" = "10.0.0.7"}')},
         "is not an address of the form HOST:PORT",
     ),
     "authorities of proxies that are none": (
-        lambda folder: {"key_stores": written(folder, 'proxy_authorities = "key-stores.toml"')},
+        lambda folder: {"key_stores": write_key_stores_file(folder, 'proxy_authorities = "key-stores.toml"')},
         "there are no certificates in key-stores.toml",
     ),
 }
 
 
-def written(folder: Path, text: str) -> Path:
+def write_key_stores_file(folder: Path, text: str) -> Path:
     """Return a configuration of key stores."""
     file = folder / "key-stores.toml"
     file.write_text(text)
     return file
 
 
-@pytest.mark.parametrize(("given", "problem"), UNUSABLE.values(), ids=UNUSABLE.keys())
-def test_a_file_that_no_role_could_use_is_refused_at_once(
+@pytest.mark.parametrize(("given", "problem"), UNUSABLE_FILE_CASES.values(), ids=UNUSABLE_FILE_CASES.keys())
+def test_a_file_that_no_service_could_use_is_rejected_immediately(
     tmp_path: Path, given: Callable[[Path], dict[str, Any]], problem: str
 ) -> None:
     """The error does not appear later, in the log of a role."""
     with pytest.raises(OperatorError, match=problem):
-        build_plan(DataDirectory(tmp_path), options(tmp_path, **given(tmp_path)), 3, 7600)
+        build_plan(DataDirectory(tmp_path), make_options(tmp_path, **given(tmp_path)), 3, 7600)
 
 
-def test_a_certificate_is_followed_where_its_link_leads_later(tmp_path: Path) -> None:
+def test_the_symlink_of_a_certificate_is_passed_on_unresolved(tmp_path: Path) -> None:
     """Roles get the path of the link, because its target may change when the certificate is renewed."""
     certificate, key = create_localhost_certificate(tmp_path)
     link = tmp_path / "live.pem"
     link.symlink_to(certificate)
-    plan = build_plan(DataDirectory(tmp_path / "data"), options(tmp_path, tls_cert=link, tls_key=key), 3, 7600)
+    plan = build_plan(DataDirectory(tmp_path / "data"), make_options(tmp_path, tls_cert=link, tls_key=key), 3, 7600)
     assert plan.tls_cert == link
     assert StartupPlan.from_json(plan.to_json()) == plan
 
 
-def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Path) -> None:
+def test_a_restored_directory_without_root_secrets_is_not_started(tmp_path: Path) -> None:
     """One module with a root slot is enough."""
-    directory = completed(tmp_path, "eu-west-1")
-    plan = build_plan(directory, options(tmp_path), 3, 7600)
+    directory = make_initialized_directory(tmp_path, "eu-west-1")
+    plan = build_plan(directory, make_options(tmp_path), 3, 7600)
     (tmp_path / "module-2").mkdir()
     with pytest.raises(OperatorError, match="eu-west-1 cannot be decrypted, because every module's root secret"):
         check_root_secrets_exist(plan)
@@ -210,14 +222,14 @@ def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Pat
 def test_a_missing_archive_stops_no_service(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Its disk may not be mounted yet. What can never be an archive is refused."""
     directory, place = DataDirectory(tmp_path), str(tmp_path / "archive")
-    plan = build_plan(directory, options(tmp_path, audit_archives=(place, "syslog+tls://logs.example")), 3, 7600)
+    plan = build_plan(directory, make_options(tmp_path, audit_archives=(place, "syslog+tls://logs.example")), 3, 7600)
     assert plan.audit_archives == (place, "syslog+tls://logs.example")
     assert f"until there is a directory {place}" in capfd.readouterr().err
     with pytest.raises(OperatorError, match="neither an archive nor a log collector"):
-        build_plan(directory, options(tmp_path, audit_archives=("https://logs.example",)), 3, 7600)
+        build_plan(directory, make_options(tmp_path, audit_archives=("https://logs.example",)), 3, 7600)
 
 
-def devices(folder: Path, number: int = 2) -> tuple[Path, ...]:
+def write_device_files(folder: Path, number: int = 2) -> tuple[Path, ...]:
     """Return files that name hardware security modules."""
     for name in ("library.so", "pin"):
         (folder / name).write_text("")
@@ -229,22 +241,22 @@ def devices(folder: Path, number: int = 2) -> tuple[Path, ...]:
 
 def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
     """There are as many modules as files. Later starts may name them again."""
-    directory, files = DataDirectory(tmp_path / "data"), devices(tmp_path, 3)
-    plan = build_plan(directory, options(directory.path, devices=files), 3, 7600)
+    directory, files = DataDirectory(tmp_path / "data"), write_device_files(tmp_path, 3)
+    plan = build_plan(directory, make_options(directory.path, devices=files), 3, 7600)
     assert (plan.modules, [one.token for one in plan.devices]) == (3, ["0", "1", "2"])
     assert StartupPlan.from_json(plan.to_json()).devices[0].pin_file == str(tmp_path / "pin")
-    completed(directory.path, "us-east-1")
+    make_initialized_directory(directory.path, "us-east-1")
     write_hsm_configuration(directory.path / "module-1", plan.devices[0])
-    assert build_plan(directory, options(directory.path, devices=files), 3, 7600).devices == plan.devices
+    assert build_plan(directory, make_options(directory.path, devices=files), 3, 7600).devices == plan.devices
 
 
 def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) -> None:
     """A single one would leave the domain keys in the memory of the other module."""
-    directory = completed(tmp_path / "data", "us-east-1")
+    directory = make_initialized_directory(tmp_path / "data", "us-east-1")
     with pytest.raises(UsageError, match="at least two security modules"):
-        build_plan(directory, options(directory.path, devices=devices(tmp_path, 1)), 3, 7600)
+        build_plan(directory, make_options(directory.path, devices=write_device_files(tmp_path, 1)), 3, 7600)
     with pytest.raises(ForbiddenError, match="without hardware security modules"):
-        build_plan(directory, options(directory.path, devices=devices(tmp_path)), 3, 7600)
+        build_plan(directory, make_options(directory.path, devices=write_device_files(tmp_path)), 3, 7600)
 
 
 def test_the_identity_port_follows_the_front_end_unless_it_is_taken() -> None:

@@ -95,28 +95,28 @@ class Terminal(io.StringIO):
         return True
 
 
-def upgrade(data: Path, *arguments: str) -> int:
+def run_upgrade_command(data: Path, *arguments: str) -> int:
     """Run a command."""
     return run_cli(["upgrade", *arguments, "--data", str(data)])
 
 
-def test_the_way_back_closes_only_when_a_person_agrees(
+def test_finishing_an_upgrade_requires_confirmation(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Who asks without a terminal is told the cost, and what to add."""
-    assert upgrade(data, "status") == ExitStatus.WAITING
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
     assert "version 0.1.0 can still be started on this data" in capsys.readouterr().out
-    assert upgrade(data, "finish") == ExitStatus.FAILED
+    assert run_upgrade_command(data, "finish") == ExitStatus.FAILED
     told = capsys.readouterr().err
     assert "loses all later changes" in told
     assert "keystead upgrade finish --yes" in told
     monkeypatch.setattr(sys, "stdin", Terminal("no\n"))
-    assert upgrade(data, "finish") == ExitStatus.FAILED
+    assert run_upgrade_command(data, "finish") == ExitStatus.FAILED
     assert FakeCoordinator.level == 1
     monkeypatch.setattr(sys, "stdin", Terminal("yes\n"))
-    assert upgrade(data, "finish") == ExitStatus.DONE
+    assert run_upgrade_command(data, "finish") == ExitStatus.DONE
     assert FakeCoordinator.level == MAX_SUPPORTED_FORMAT_LEVEL
-    assert upgrade(data, "status", "--json") == ExitStatus.DONE
+    assert run_upgrade_command(data, "status", "--json") == ExitStatus.DONE
     assert json.loads(capsys.readouterr().out.partition("\n")[2])["finished"] is True
 
 
@@ -130,16 +130,16 @@ def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyP
 
 def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It would miss its tables."""
-    assert upgrade(data, "undo") == ExitStatus.REFUSED
+    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
     assert "stop it first" in capsys.readouterr().err
 
 
-def test_additions_are_undone_beside_the_coordinator_of_the_version_before(
+def test_undo_is_allowed_while_the_previous_versions_coordinator_runs(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """It uses none of them. Here there is no database that could be changed."""
     monkeypatch.setattr(FakeCoordinator, "newest", MAX_SUPPORTED_FORMAT_LEVEL - 1)
-    assert upgrade(data, "undo") != ExitStatus.REFUSED
+    assert run_upgrade_command(data, "undo") != ExitStatus.REFUSED
     assert "stop it first" not in capsys.readouterr().err
 
 
@@ -148,9 +148,9 @@ def test_processes_of_the_old_version_are_named(
 ) -> None:
     """They have to be replaced first."""
     monkeypatch.setattr(FakeCoordinator, "module_reads", 1)
-    assert upgrade(data, "status") == ExitStatus.WAITING
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
     assert "next: start in this version: module-1\n" in capsys.readouterr().out
-    assert upgrade(data, "finish", "--yes") == ExitStatus.REFUSED
+    assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.REFUSED
     assert "not supported by module-1" in capsys.readouterr().err
 
 
@@ -163,7 +163,7 @@ def test_older_versions_refuse_the_data_directory_afterwards(data: Path, isolati
         Installation(account_id="123456789012", region="us-east-1", domain="ab" * 32)
     )
     write_endpoint(data, Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=isolation))
-    assert upgrade(data, "finish", "--yes") == ExitStatus.DONE
+    assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.DONE
     found = DataDirectory(data).read_installation()
     assert found is not None
     assert found.format_level == noted

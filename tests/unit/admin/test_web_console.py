@@ -19,7 +19,7 @@ from tests.simulators.simulated_host import SeededRandomness, SettableClock
 
 PAGE = Path(web_console.__file__).parent / "page"
 SCRIPTS = "\n".join(path.read_text() for path in sorted(PAGE.glob("*.js")))
-DISABLE = "/operations/DisableKey"
+DISABLE_KEY_PATH = "/operations/DisableKey"
 
 
 class Console:
@@ -53,7 +53,7 @@ class Console:
         served.join()
         return response
 
-    def session(self):
+    def open_session(self):
         return json.loads(self.send("/session", self.links[-1]).body)["Token"]
 
 
@@ -64,16 +64,16 @@ def console():
         yield made
 
 
-def test_an_answer_is_passed_on_as_data(console):
-    response = console.send(DISABLE, console.session(), b'{"KeyId": "a"}')
+def test_a_response_is_forwarded_as_data(console):
+    response = console.send(DISABLE_KEY_PATH, console.open_session(), b'{"KeyId": "a"}')
     assert (response.status, response.body) == (400, b"<script>")
     assert response.headers["Content-Type"].startswith("application/json")
     assert console.asked == [("DisableKey", b'{"KeyId": "a"}')]
     assert console.server.server_address[0] == "127.0.0.1"
 
 
-def test_a_request_without_an_answer_is_not_repeated(console):
-    assert console.send(DISABLE, console.session(), b"away").status == 502
+def test_a_request_without_a_response_is_not_retried(console):
+    assert console.send(DISABLE_KEY_PATH, console.open_session(), b"away").status == 502
     assert len(console.asked) == 1
 
 
@@ -93,33 +93,33 @@ def test_a_request_without_an_answer_is_not_repeated(console):
         ({"Content-Length": MAX_BODY_BYTES + 1}, 400),
     ],
 )
-def test_what_is_not_from_the_page_is_refused(console, headers, status):
+def test_requests_that_do_not_come_from_the_page_are_rejected(console, headers, status):
     """Also with the right secret, which stays valid."""
-    token = console.session()
-    assert console.send(DISABLE, token, b"", **headers).status == status
+    token = console.open_session()
+    assert console.send(DISABLE_KEY_PATH, token, b"", **headers).status == status
     assert console.send("/session", console.links[-1], b"", **headers).status == status
     assert (console.asked, len(console.links)) == ([], 2)
 
 
 @pytest.mark.parametrize(
-    "path", ["/operations/Decrypt", "/operations/PutKeyPolicy", f"{DISABLE}?a", "/x/DisableKey", "/"]
+    "path", ["/operations/Decrypt", "/operations/PutKeyPolicy", f"{DISABLE_KEY_PATH}?a", "/x/DisableKey", "/"]
 )
-def test_the_list_of_operations_is_closed(console, path):
-    assert (console.send(path, console.session()).status, console.asked) == (403, [])
+def test_only_listed_operations_are_allowed(console, path):
+    assert (console.send(path, console.open_session()).status, console.asked) == (403, [])
 
 
 def test_a_link_works_once_and_its_second_use_ends_the_session(console):
-    first, second = console.session(), console.session()
-    assert console.send(DISABLE, console.links[-1]).status == 401
+    first, second = console.open_session(), console.open_session()
+    assert console.send(DISABLE_KEY_PATH, console.links[-1]).status == 401
     assert console.send("/session", console.links[0]).status == 401
-    assert [console.send(DISABLE, token).status for token in (first, second)] == [401, 400]
+    assert [console.send(DISABLE_KEY_PATH, token).status for token in (first, second)] == [401, 400]
 
 
-def test_sessions_end_with_time_and_number(console):
-    tokens = [console.session() for _ in range(sessions.MAX_SESSIONS + 1)]
-    assert [console.send(DISABLE, token).status for token in tokens[:2]] == [401, 400]
+def test_sessions_are_limited_in_duration_and_number(console):
+    tokens = [console.open_session() for _ in range(sessions.MAX_SESSIONS + 1)]
+    assert [console.send(DISABLE_KEY_PATH, token).status for token in tokens[:2]] == [401, 400]
     console.clock.time += sessions.SESSION_LIFETIME_MS
-    assert console.send(DISABLE, tokens[-1]).status == 401
+    assert console.send(DISABLE_KEY_PATH, tokens[-1]).status == 401
 
 
 @pytest.mark.parametrize(
@@ -129,12 +129,12 @@ def test_sessions_end_with_time_and_number(console):
         ("GET", "/main.js", {}, 200),
         ("GET", "/", {"Host": "rebound.test"}, 403),
         ("GET", "/../server.py", {}, 404),
-        ("GET", DISABLE, {}, 404),
-        ("OPTIONS", DISABLE, {}, 501),
+        ("GET", DISABLE_KEY_PATH, {}, 404),
+        ("OPTIONS", DISABLE_KEY_PATH, {}, 501),
     ],
 )
-def test_every_answer_keeps_other_pages_out(console, method, path, headers, status):
-    response = console.send(path, console.session(), b"", method, **headers)
+def test_every_response_has_cross_origin_protection_headers(console, method, path, headers, status):
+    response = console.send(path, console.open_session(), b"", method, **headers)
     policy = response.headers["Content-Security-Policy"]
     assert (response.status, console.asked) == (status, [])
     assert {"default-src 'none'", "frame-ancestors 'none'", "trusted-types 'none'"} <= set(policy.split("; "))
@@ -142,7 +142,7 @@ def test_every_answer_keeps_other_pages_out(console, method, path, headers, stat
     assert not [name for name in response.headers if name.startswith(("Access-Control", "Set-Cookie"))]
 
 
-def test_the_list_has_what_the_page_and_the_specification_name():
+def test_the_allowed_operations_match_the_page_and_the_specification():
     """And nothing that uses a key."""
     named = re.findall(r'(?:call|callForKey|list)\(\s*"([\w.]+)"|operation: "([\w.]+)"', SCRIPTS)
     assert {one or other for one, other in named} == ALLOWED_OPERATIONS

@@ -47,7 +47,7 @@ from tests.simulators.memory_root_slots import MemorySlotDomain
 CONTENTS = {"domain/genesis": b"g" * 100, "repository.sqlite": b"r" * 5000}
 
 
-def made(folder: Path, **changes: object) -> Manifest:
+def write_sample_backup(folder: Path, **changes: object) -> Manifest:
     """Write a backup of CONTENTS as ``backup.tar`` in the folder."""
     source = folder / "source"
     for path, content in CONTENTS.items():
@@ -68,9 +68,9 @@ def made(folder: Path, **changes: object) -> Manifest:
     return manifest
 
 
-def test_what_is_unpacked_is_what_was_written(tmp_path: Path) -> None:
+def test_a_backup_unpacks_to_its_original_contents(tmp_path: Path) -> None:
     """Every file returns, for this user alone."""
-    manifest = made(tmp_path)
+    manifest = write_sample_backup(tmp_path)
     assert (tmp_path / "backup.tar").stat().st_mode & 0o777 == 0o600
     assert unpack_archive(tmp_path / "backup.tar", tmp_path / "target") == manifest
     for path, content in CONTENTS.items():
@@ -80,7 +80,7 @@ def test_what_is_unpacked_is_what_was_written(tmp_path: Path) -> None:
 
 def test_every_changed_byte_of_content_is_found(tmp_path: Path) -> None:
     """A bit that flipped in any file, or a file that is cut, is no backup any more."""
-    made(tmp_path)
+    write_sample_backup(tmp_path)
     whole = (tmp_path / "backup.tar").read_bytes()
     damaged = tmp_path / "damaged.tar"
     for place in (whole.index(b"gggg"), whole.index(b"rrrr") + 4000):
@@ -93,23 +93,23 @@ def test_every_changed_byte_of_content_is_found(tmp_path: Path) -> None:
             unpack_archive(damaged, tmp_path / f"target-cut-{size}")
 
 
-def test_a_backup_holds_nothing_more_than_it_says(tmp_path: Path) -> None:
+def test_a_backup_may_contain_only_the_files_in_its_manifest(tmp_path: Path) -> None:
     """What was appended is refused, and so is another format."""
-    made(tmp_path)
+    write_sample_backup(tmp_path)
     with tarfile.open(tmp_path / "backup.tar", "a") as archive:
         archive.add(tmp_path / "source" / "repository.sqlite", "more")
     with pytest.raises(OperatorError, match="does not list"):
         unpack_archive(tmp_path / "backup.tar", tmp_path / "target")
     shutil.rmtree(tmp_path / "source")
     (tmp_path / "backup.tar").unlink()
-    made(tmp_path, format=BACKUP_FORMAT_VERSION + 1)
+    write_sample_backup(tmp_path, format=BACKUP_FORMAT_VERSION + 1)
     with pytest.raises(OperatorError, match="does not support"):
         unpack_archive(tmp_path / "backup.tar", tmp_path / "target-2")
 
 
-def test_a_backup_begins_with_what_it_says_and_holds_all_of_it(tmp_path: Path) -> None:
+def test_a_backup_must_begin_with_its_manifest_and_contain_all_listed_files(tmp_path: Path) -> None:
     """Neither any other archive nor one that lacks a file is unpacked."""
-    manifest = made(tmp_path)
+    manifest = write_sample_backup(tmp_path)
     with tarfile.open(tmp_path / "other.tar", "w") as archive:
         archive.add(tmp_path / "source" / "repository.sqlite", "repository.sqlite")
     with pytest.raises(OperatorError, match="does not begin with a manifest"):
@@ -128,7 +128,7 @@ def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
     """A manifest that names a path above the directory writes nothing there."""
     outside = tmp_path / "outside"
     outside.write_bytes(b"g" * 100)
-    manifest = made(tmp_path)
+    manifest = write_sample_backup(tmp_path)
     (tmp_path / "backup.tar").unlink()
     hostile = build_manifest_entry("../outside", outside)
     write_archive(tmp_path / "backup.tar", msgspec.structs.replace(manifest, files=[hostile]), tmp_path / "source")
@@ -138,9 +138,9 @@ def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
     assert not outside.exists()
 
 
-def test_a_small_backup_fills_no_disk(tmp_path: Path) -> None:
+def test_a_small_backup_cannot_fill_the_disk(tmp_path: Path) -> None:
     """Tar knows files with holes: a short archive would become as long as it says."""
-    manifest, size = made(tmp_path), 2**20
+    manifest, size = write_sample_backup(tmp_path), 2**20
     said = msgspec.json.encode(msgspec.structs.replace(manifest, files=[ManifestEntry("hole", size, "")]))
     with tarfile.open(tmp_path / "hostile.tar", "w", format=tarfile.PAX_FORMAT) as archive:
         for name, content, headers in (
@@ -156,7 +156,7 @@ def test_a_small_backup_fills_no_disk(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [2**28, 2**40, 2**70])
-def test_a_header_fills_no_memory(tmp_path: Path, size: int) -> None:
+def test_a_header_cannot_exhaust_memory(tmp_path: Path, size: int) -> None:
     """It says itself how long it is, and is read before anything else is known of it."""
     header = tarfile.TarInfo("header")
     header.size, header.type = size, tarfile.XHDTYPE
@@ -167,7 +167,7 @@ def test_a_header_fills_no_memory(tmp_path: Path, size: int) -> None:
 
 def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
     """A directory whose documents prove nothing of the backup's domain is refused."""
-    manifest = made(tmp_path)
+    manifest = write_sample_backup(tmp_path)
     with pytest.raises(OperatorError, match="failed verification"):
         find_data_lost_by_restore(manifest, tmp_path / "source")
 
@@ -176,11 +176,11 @@ def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
 def data(tmp_path: Path) -> Path:
     """Return a data directory after a first start, whose modules have their root secrets in memory alone."""
     domain = MemorySlotDomain()
-    domain.found()
-    return founded(tmp_path, domain)
+    domain.install_genesis()
+    return make_data_directory_with_domain(tmp_path, domain)
 
 
-def founded(tmp_path: Path, domain: MemorySlotDomain) -> Path:
+def make_data_directory_with_domain(tmp_path: Path, domain: MemorySlotDomain) -> Path:
     """Return the data directory of a domain that was founded."""
     data = tmp_path / "data"
     publish_genesis_document(HostDisk(data / "domain", public=True), domain.genesis)
@@ -191,7 +191,7 @@ def founded(tmp_path: Path, domain: MemorySlotDomain) -> Path:
     return data
 
 
-def test_it_is_told_where_no_backup_brings_any_module_back(
+def test_backup_warns_if_it_cannot_restore_any_module(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Nobody relies on root slots in a backup for those that have theirs in memory alone."""
@@ -202,7 +202,9 @@ def test_it_is_told_where_no_backup_brings_any_module_back(
     assert capsys.readouterr().err.count("the root secrets of all modules exist only in memory") == 3
 
 
-def test_it_is_told_where_stored_objects_are(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_backup_and_restore_report_where_objects_are_stored(
+    data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """A backup has their keys alone."""
     (data / "object-store").mkdir()
     take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
@@ -211,7 +213,7 @@ def test_it_is_told_where_stored_objects_are(data: Path, tmp_path: Path, capsys:
     assert f"copy the directory {data}/object-store" in capsys.readouterr().err
 
 
-def test_no_root_slots_are_promised_where_no_module_is(data: Path, tmp_path: Path) -> None:
+def test_root_secrets_cannot_be_backed_up_without_module_directories(data: Path, tmp_path: Path) -> None:
     """As in the pod of a coordinator, whose modules have pods of their own."""
     (data / "module-1").rmdir()
     with pytest.raises(ForbiddenError, match="module-1, module-2 are not in"):
@@ -248,7 +250,7 @@ def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: P
         assert database.execute("SELECT count(*) FROM backups").fetchone() == (1,)
 
 
-class Rotated:
+class RotatedDataDirectory:
     """A data directory whose domain has one domain key, and dropped the one before that."""
 
     def __init__(self, data: Path, domain: MemorySlotDomain) -> None:
@@ -262,14 +264,14 @@ class Rotated:
         self.newest = domain.state.newest_key_id
         self.change(RetireDomainKey(self.former))
         domain.clock.time += domain.state.parameters.retirement_ms
-        self.change(DropDomainKey(self.former, domain.offers(self.former), ()))
+        self.change(DropDomainKey(self.former, domain.collect_proposed_sealing_keys(self.former), ()))
 
     def change(self, change: DomainChange) -> None:
         """Install a change, and publish it."""
         self.domain.change(change)
         self.domain.publish(self.disk, self.domain.state.version)
 
-    def keep(self, name: str, head: bytes, token: bytes) -> None:
+    def store_key(self, name: str, head: bytes, token: bytes) -> None:
         """Keep a key whose head and token rest under these domain keys."""
         with closing(sqlite3.connect(self.data / "repository.sqlite")) as database, database:
             for key in (head, token):
@@ -280,94 +282,104 @@ class Rotated:
 
 
 @pytest.fixture
-def rotated(tmp_path: Path) -> Rotated:
+def rotated_directory(tmp_path: Path) -> RotatedDataDirectory:
     """Return a data directory whose former domain key was dropped."""
     domain = MemorySlotDomain()
-    domain.found()
-    return Rotated(founded(tmp_path, domain), domain)
+    domain.install_genesis()
+    return RotatedDataDirectory(make_data_directory_with_domain(tmp_path, domain), domain)
 
 
-def test_what_a_shredded_key_left_behind_is_in_no_backups_way(rotated: Rotated, tmp_path: Path) -> None:
+def test_records_of_a_shredded_key_do_not_block_a_backup(
+    rotated_directory: RotatedDataDirectory, tmp_path: Path
+) -> None:
     """Its domain key was dropped so that nobody opens it; a backup of before, which names that too, is good still."""
-    rotated.keep("shredded", rotated.newest, rotated.former)
+    rotated_directory.store_key("shredded", rotated_directory.newest, rotated_directory.former)
     backup = tmp_path / "keystead.backup"
-    manifest, _ = create_backup(rotated.data, backup, root_slots=False)
-    assert manifest.domain_keys == [rotated.newest.hex()]
+    manifest, _ = create_backup(rotated_directory.data, backup, root_slots=False)
+    assert manifest.domain_keys == [rotated_directory.newest.hex()]
     unpack_archive(backup, tmp_path / "unpacked")
-    both = sorted((rotated.newest.hex(), rotated.former.hex()))
+    both = sorted((rotated_directory.newest.hex(), rotated_directory.former.hex()))
     write_archive(tmp_path / "older", msgspec.structs.replace(manifest, domain_keys=both), tmp_path / "unpacked")
     older = inspect_backup(tmp_path / "older").manifest
-    assert find_data_lost_by_restore(older, rotated.data) == []
+    assert find_data_lost_by_restore(older, rotated_directory.data) == []
 
 
-def test_a_domain_key_rotation_loses_no_keys_in_a_restore(rotated: Rotated, tmp_path: Path) -> None:
+def test_a_domain_key_rotation_loses_no_keys_in_a_restore(
+    rotated_directory: RotatedDataDirectory, tmp_path: Path
+) -> None:
     """Neither a domain key that no record needs any more, nor one that was added after the backup, is a lost key."""
-    rotated.change(AddDomainKey())
-    rotated.keep("key", rotated.domain.state.newest_key_id, rotated.domain.state.newest_key_id)
+    rotated_directory.change(AddDomainKey())
+    rotated_directory.store_key(
+        "key", rotated_directory.domain.state.newest_key_id, rotated_directory.domain.state.newest_key_id
+    )
     backup = tmp_path / "keystead.backup"
-    create_backup(rotated.data, backup, root_slots=False)
-    assert preview_restore(backup, tmp_path / "restored", rotated.data).lost == ()
-    rotated.change(AddDomainKey())
-    with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
+    create_backup(rotated_directory.data, backup, root_slots=False)
+    assert preview_restore(backup, tmp_path / "restored", rotated_directory.data).lost == ()
+    rotated_directory.change(AddDomainKey())
+    with closing(sqlite3.connect(rotated_directory.data / "repository.sqlite")) as database, database:
         database.execute(
-            "UPDATE key_tokens SET domain_key = ?, token = 'rewrapped'", (rotated.domain.state.newest_key_id,)
+            "UPDATE key_tokens SET domain_key = ?, token = 'rewrapped'", (rotated_directory.domain.state.newest_key_id,)
         )
-    lost = preview_restore(backup, tmp_path / "restored", rotated.data).lost
-    assert lost == (f"version {rotated.domain.state.version} of the domain",)
+    lost = preview_restore(backup, tmp_path / "restored", rotated_directory.data).lost
+    assert lost == (f"version {rotated_directory.domain.state.version} of the domain",)
 
 
-def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(rotated: Rotated, tmp_path: Path) -> None:
-    rotated.keep("key", rotated.newest, rotated.newest)
-    create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
-    with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
-        database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated.newest,))
-    summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated.data)
+def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(
+    rotated_directory: RotatedDataDirectory, tmp_path: Path
+) -> None:
+    rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
+    create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
+    with closing(sqlite3.connect(rotated_directory.data / "repository.sqlite")) as database, database:
+        database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated_directory.newest,))
+    summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated_directory.data)
     assert summary.lost == ("newer key material of key key",)
 
 
 def test_a_backup_in_which_the_domain_changed_is_copied_again(
-    rotated: Rotated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    rotated_directory: RotatedDataDirectory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else its records rest under a domain key that its documents say is retired."""
-    source, read = rotated.data / "repository.sqlite", list[Path]()
+    source, read = rotated_directory.data / "repository.sqlite", list[Path]()
 
     def connect(path: Path) -> Connection:
         read.append(path)
         if read == [source]:
-            rotated.change(AddDomainKey())
+            rotated_directory.change(AddDomainKey())
         return connect_to_read(path)
 
     monkeypatch.setattr(create.sqlite, "connect_to_read", connect)
-    _, state = create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
-    assert state.version == rotated.domain.state.version
+    _, state = create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
+    assert state.version == rotated_directory.domain.state.version
     assert read.count(source) == 2
 
 
-def test_what_rests_under_a_domain_key_that_is_being_added_is_in_a_backup(rotated: Rotated, tmp_path: Path) -> None:
+def test_records_under_a_domain_key_that_is_being_added_are_backed_up(
+    rotated_directory: RotatedDataDirectory, tmp_path: Path
+) -> None:
     """Members that have it seal under it, while another is waited for."""
-    token = rotated.domain.propose(AddDomainKey())
-    DomainTokenFiles(rotated.disk).publish_pending_token(token)
-    rotated.domain.install(token)
-    coming = rotated.domain.state.newest_key_id
-    rotated.keep("key", coming, coming)
-    manifest, state = create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
-    assert (manifest.domain_keys, state.newest_key_id) == ([coming.hex()], rotated.newest)
+    token = rotated_directory.domain.propose(AddDomainKey())
+    DomainTokenFiles(rotated_directory.disk).publish_pending_token(token)
+    rotated_directory.domain.install(token)
+    coming = rotated_directory.domain.state.newest_key_id
+    rotated_directory.store_key("key", coming, coming)
+    manifest, state = create_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False)
+    assert (manifest.domain_keys, state.newest_key_id) == ([coming.hex()], rotated_directory.newest)
 
 
-def test_it_is_told_how_to_open_what_rests_under_a_retired_domain_key(
-    rotated: Rotated, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_the_output_explains_how_to_open_records_under_a_retired_domain_key(
+    rotated_directory: RotatedDataDirectory, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """An older backup may have copied records before, and documents after that."""
-    rotated.keep("key", rotated.newest, rotated.newest)
-    rotated.change(AddDomainKey())
-    rotated.change(RetireDomainKey(rotated.newest))
-    take_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
+    rotated_directory.store_key("key", rotated_directory.newest, rotated_directory.newest)
+    rotated_directory.change(AddDomainKey())
+    rotated_directory.change(RetireDomainKey(rotated_directory.newest))
+    take_backup(rotated_directory.data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
     verify_backup(tmp_path / "keystead.backup", as_json=False)
     restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", None, dry_run=True, as_json=False)
-    assert capsys.readouterr().err.count(f"reinstate-domain-key {rotated.newest.hex()[:16]}") == 3
+    assert capsys.readouterr().err.count(f"reinstate-domain-key {rotated_directory.newest.hex()[:16]}") == 3
 
 
-def test_a_backup_takes_the_place_of_no_file(data: Path, tmp_path: Path) -> None:
+def test_a_backup_does_not_overwrite_a_file(data: Path, tmp_path: Path) -> None:
     """Perhaps that is the last good one."""
     (tmp_path / "keystead.backup").write_bytes(b"another")
     with pytest.raises(OperatorError, match="there is already a file"):
@@ -375,7 +387,7 @@ def test_a_backup_takes_the_place_of_no_file(data: Path, tmp_path: Path) -> None
     assert (tmp_path / "keystead.backup").read_bytes() == b"another"
 
 
-def test_a_module_that_never_rests_is_not_copied_in_halves(data: Path, tmp_path: Path) -> None:
+def test_backup_fails_if_a_module_file_changes_during_every_attempt(data: Path, tmp_path: Path) -> None:
     """Its file and its root slot belong together; here the file has other content whenever it is read."""
     (data / "module-1" / "module.sealed").symlink_to("/proc/sys/kernel/random/uuid")
     with pytest.raises(OperatorError, match="changed during every attempt"):
@@ -383,14 +395,14 @@ def test_a_module_that_never_rests_is_not_copied_in_halves(data: Path, tmp_path:
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 
 
-def test_records_that_nothing_opens_any_more_are_no_backup(data: Path, tmp_path: Path) -> None:
+def test_backup_fails_for_records_under_a_dropped_domain_key(data: Path, tmp_path: Path) -> None:
     """Who finds out only when he restores has lost them."""
     add_key(data, "key")
     with pytest.raises(OperatorError, match="dropped: 6464646464646464"):
         create_backup(data, tmp_path / "keystead.backup", root_slots=False)
 
 
-def test_a_backup_that_says_another_version_than_it_proves_is_not_restored(data: Path, tmp_path: Path) -> None:
+def test_a_backup_whose_manifest_has_the_wrong_domain_version_is_not_restored(data: Path, tmp_path: Path) -> None:
     """What it says of itself is not signed; the documents in it are."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     unpack_archive(tmp_path / "keystead.backup", tmp_path / "unpacked")
@@ -400,7 +412,7 @@ def test_a_backup_that_says_another_version_than_it_proves_is_not_restored(data:
     assert not (tmp_path / "restored").exists()
 
 
-def test_a_backup_is_compared_with_what_followed_it(data: Path, tmp_path: Path) -> None:
+def test_a_backup_is_compared_with_newer_data(data: Path, tmp_path: Path) -> None:
     """Not with an older copy; and if a domain key that it needs is gone from there, it must not bring it back."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert find_data_lost_by_restore(manifest, data) == []
@@ -410,7 +422,7 @@ def test_a_backup_is_compared_with_what_followed_it(data: Path, tmp_path: Path) 
         find_data_lost_by_restore(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
 
 
-def test_an_analysed_database_is_still_ours(data: Path, tmp_path: Path) -> None:
+def test_an_analysed_database_still_matches_the_schema(data: Path, tmp_path: Path) -> None:
     """Who has SQLite collect statistics adds tables to it."""
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("ANALYZE")
@@ -418,7 +430,7 @@ def test_an_analysed_database_is_still_ours(data: Path, tmp_path: Path) -> None:
     take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
 
 
-def test_a_database_that_is_not_ours_is_asked_nothing(data: Path, tmp_path: Path) -> None:
+def test_a_database_with_another_schema_is_not_queried(data: Path, tmp_path: Path) -> None:
     """A view in the place of a table could go on for ever, and not even Ctrl-C would end that."""
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("ALTER TABLE key_tokens RENAME TO others")
@@ -427,7 +439,7 @@ def test_a_database_that_is_not_ours_is_asked_nothing(data: Path, tmp_path: Path
         take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
 
 
-def test_a_folder_keeps_the_newest_backups(data: Path, tmp_path: Path) -> None:
+def test_a_backup_directory_retains_the_newest_backups(data: Path, tmp_path: Path) -> None:
     """What else is there stays, and a file is no folder of backups."""
     folder = tmp_path / "backups"
     folder.mkdir()
@@ -442,7 +454,7 @@ def test_a_folder_keeps_the_newest_backups(data: Path, tmp_path: Path) -> None:
         take_backup(data, tmp_path / "keystead.backup", keep=2, root_slots=False, as_json=False)
 
 
-def test_audit_trails_are_in_no_backup(data: Path, tmp_path: Path) -> None:
+def test_audit_trails_are_not_backed_up(data: Path, tmp_path: Path) -> None:
     """They change with every use, so that no copy of a module's directory would be as it was at one moment."""
     HostDisk(data / "module-1").write("module.sealed", b"sealed")
     HostDisk(data / "module-1" / "audit").write("1.log", b"uses")
@@ -457,7 +469,7 @@ def test_audit_trails_are_in_no_backup(data: Path, tmp_path: Path) -> None:
 
 
 @contextmanager
-def full_disk() -> Iterator[None]:
+def simulate_full_disk() -> Iterator[None]:
     """Let this process write no long file: what a full disk does to it."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (40_000, before[1]))  # more than SQLite's index of its log
@@ -469,14 +481,14 @@ def full_disk() -> Iterator[None]:
 
 def test_a_full_disk_is_not_blamed_on_the_database(data: Path, tmp_path: Path) -> None:
     """Who backs up is told where room is missing, and nothing stays behind."""
-    with full_disk(), pytest.raises(OperatorError, match=r"cannot write .*keystead\.backup"):
+    with simulate_full_disk(), pytest.raises(OperatorError, match=r"cannot write .*keystead\.backup"):
         create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 
 
-def test_no_half_of_a_file_stays_on_a_full_disk(tmp_path: Path) -> None:
+def test_no_partial_file_remains_on_a_full_disk(tmp_path: Path) -> None:
     """The command can be given again once there is room."""
-    with full_disk(), pytest.raises(OSError, match="File too large"):
+    with simulate_full_disk(), pytest.raises(OSError, match="File too large"):
         write_new_file(tmp_path / "request", bytes(50_000))
     assert not list(tmp_path.iterdir())
 
@@ -484,7 +496,7 @@ def test_no_half_of_a_file_stays_on_a_full_disk(tmp_path: Path) -> None:
 def test_a_full_disk_is_not_blamed_on_the_backup(data: Path, tmp_path: Path) -> None:
     """It is good, and may be the only one."""
     create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    with full_disk(), pytest.raises(OperatorError, match=r"cannot unpack .*: File too large"):
+    with simulate_full_disk(), pytest.raises(OperatorError, match=r"cannot unpack .*: File too large"):
         restore_to_directory(tmp_path / "keystead.backup", tmp_path / "restored", None)
     assert not (tmp_path / "restored").exists()
 
@@ -514,7 +526,7 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
     assert not (tmp_path / "restored").exists()
 
 
-def test_no_folder_is_made_in_a_directory_that_was_mistyped(data: Path, tmp_path: Path) -> None:
+def test_nothing_is_created_in_a_mistyped_directory(data: Path, tmp_path: Path) -> None:
     """A dry run does nothing, whatever it is given."""
     create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with pytest.raises(OperatorError, match="failed verification"):

@@ -22,7 +22,7 @@ from keystead.identifiers import Region
 from tests.simulators.loop import simulate
 
 
-def written(path: Path, modules: list[str], remote: list[str]) -> None:
+def write_authentication_configuration(path: Path, modules: list[str], remote: list[str]) -> None:
     """Write the configuration of an authentication service with these modules."""
     regions = [
         RegionConfiguration("us-east-1", "d", "", modules, remote),
@@ -32,7 +32,7 @@ def written(path: Path, modules: list[str], remote: list[str]) -> None:
     path.write_text(dump(configuration))
 
 
-def test_modules_are_read_again_and_a_wrong_file_is_complained_of_once(tmp_path: Path) -> None:
+def test_modules_are_reloaded_and_an_invalid_file_is_logged_once(tmp_path: Path) -> None:
     """New addresses are used for the regions that are served. A wrong file is reported once."""
     path = tmp_path / "authentication.toml"
     used: list[tuple[list[str], list[str]]] = []
@@ -41,14 +41,14 @@ def test_modules_are_read_again_and_a_wrong_file_is_complained_of_once(tmp_path:
     complaints: list[str] = []
 
     async def story() -> None:
-        written(path, ["unix:1"], [])
+        write_authentication_configuration(path, ["unix:1"], [])
         following = asyncio.create_task(
             watch_module_addresses(path, AuthenticationConfiguration, use, complaints.append)
         )
         await asyncio.sleep(0.5 * CONFIGURATION_POLL_INTERVAL_SECONDS)
         path.write_text("modules = [")
         await asyncio.sleep(3 * CONFIGURATION_POLL_INTERVAL_SECONDS)
-        written(path, ["unix:1", "unix:2"], ["unix:other/1"])
+        write_authentication_configuration(path, ["unix:1", "unix:2"], ["unix:other/1"])
         await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
         path.write_text("modules = 3")
         await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
@@ -63,7 +63,7 @@ def test_modules_are_read_again_and_a_wrong_file_is_complained_of_once(tmp_path:
     assert all(str(path) in one for one in complaints)
 
 
-def test_a_register_is_looked_at_again_and_trouble_is_complained_of_once() -> None:
+def test_the_identity_store_is_polled_and_an_error_is_logged_once() -> None:
     """The service continues with the last valid register."""
     outcomes = iter([None, SealError("altered"), SealError("altered"), None, OSError("no disk"), *[None] * 5])
     complaints: list[str] = []
@@ -82,7 +82,7 @@ def test_a_register_is_looked_at_again_and_trouble_is_complained_of_once() -> No
     assert complaints == ["altered", "no disk"]
 
 
-def test_a_renewed_certificate_is_told_and_a_wrong_pair_is_complained_of_once() -> None:
+def test_a_renewed_certificate_is_logged_and_an_invalid_pair_is_logged_once() -> None:
     """An unchanged pair is not reported."""
     outcomes = iter([False, True, OperatorError("no pair", "mend it"), OperatorError("no pair", "mend it"), True])
     told: list[str] = []
@@ -110,6 +110,6 @@ def test_an_address_without_host_or_port_is_refused(text: str) -> None:
         parse_tcp_address(text)
 
 
-def test_an_address_of_ip_version_6_stands_in_brackets() -> None:
+def test_an_ipv6_address_is_enclosed_in_brackets() -> None:
     """As in a URL."""
     assert parse_tcp_address("[2001:db8::1]:443") == ("2001:db8::1", 443)

@@ -17,13 +17,13 @@ from keystead.identifiers import OperatorId
 from keystead.persistence.domain_tokens import SqlTokenRepository
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sqlite import connect_to_read, upgrade
-from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
-ADA = person("ada")
+ADA = make_person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
 
 
-def configured(folder: Path, domain: str) -> Path:
+def write_coordinator_configuration(folder: Path, domain: str) -> Path:
     """Return the configuration of a coordinator in this folder."""
     (folder / "domain").mkdir()
     configuration = CoordinatorConfiguration(
@@ -38,24 +38,24 @@ def configured(folder: Path, domain: str) -> Path:
     return folder / "coordinator.toml"
 
 
-def test_without_a_genesis(tmp_path: Path) -> None:
+def test_startup_fails_without_a_genesis(tmp_path: Path) -> None:
     """Without a genesis the domain cannot be verified."""
     with pytest.raises(OperatorError, match="no genesis"):
-        serve(configured(tmp_path, PARTIES.state.domain.hex()))
+        serve(write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex()))
 
 
 @pytest.mark.parametrize("domain", ["00" * 32, "no hexadecimal number"])
-def test_with_the_genesis_of_another_domain(tmp_path: Path, domain: str) -> None:
+def test_startup_fails_with_the_genesis_of_another_domain(tmp_path: Path, domain: str) -> None:
     """The configured id decides."""
-    config = configured(tmp_path, domain)
+    config = write_coordinator_configuration(tmp_path, domain)
     (tmp_path / "domain" / "genesis").write_bytes(PARTIES.genesis)
     with pytest.raises(OperatorError, match="cannot verify domain"):
         serve(config)
 
 
-def test_with_a_repository_that_is_damaged(tmp_path: Path) -> None:
+def test_a_damaged_repository_is_a_permanent_startup_error(tmp_path: Path) -> None:
     """The error is permanent, unlike that of a locked repository."""
-    config = configured(tmp_path, PARTIES.state.domain.hex())
+    config = write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex())
     repository = tmp_path / "repository.sqlite"
     upgrade(repository)
     with closing(sqlite3.connect(repository)) as other:
@@ -68,9 +68,9 @@ def test_with_a_repository_that_is_damaged(tmp_path: Path) -> None:
     assert (held.value.is_transient, damaged.value.is_transient) == (True, False)
 
 
-def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
+def test_startup_fails_if_a_stored_token_does_not_follow_the_genesis(tmp_path: Path) -> None:
     """Tokens in the repository are verified again, and one that does not continue the genesis is refused."""
-    config = configured(tmp_path, PARTIES.state.domain.hex())
+    config = write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex())
     (tmp_path / "domain" / "genesis").write_bytes(PARTIES.genesis)
     forged = TokenSubmission(
         token=b"forged",
@@ -81,7 +81,7 @@ def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
         decided=0,
     )
     upgrade(tmp_path / "repository.sqlite")
-    _keep(tmp_path / "repository.sqlite", forged)
+    _save_submission(tmp_path / "repository.sqlite", forged)
     with pytest.raises(OperatorError, match="version history in the database failed verification"):
         serve(config)
 
@@ -89,27 +89,27 @@ def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
 def test_the_repository_is_brought_up_to_date_first(tmp_path: Path) -> None:
     """Front ends can read the repository even if the coordinator then fails."""
     with pytest.raises(OperatorError, match="no genesis"):
-        serve(configured(tmp_path, PARTIES.state.domain.hex()))
+        serve(write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex()))
     upgrade(tmp_path / "newest.sqlite")
-    assert _schema(tmp_path / "repository.sqlite") == _schema(tmp_path / "newest.sqlite")
+    assert _read_schema(tmp_path / "repository.sqlite") == _read_schema(tmp_path / "newest.sqlite")
 
 
-def test_with_a_repository_that_cannot_be_written(tmp_path: Path) -> None:
+def test_startup_fails_with_an_unwritable_repository(tmp_path: Path) -> None:
     """The error names the file."""
     (tmp_path / "repository.sqlite").mkdir()
     with pytest.raises(OperatorError, match=r"cannot write the repository .*repository\.sqlite"):
-        serve(configured(tmp_path, PARTIES.state.domain.hex()))
+        serve(write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex()))
 
 
-def _schema(path: Path) -> list[tuple[str, ...]]:
+def _read_schema(path: Path) -> list[tuple[str, ...]]:
     with closing(connect_to_read(path)) as connection:
         return connection.execute("SELECT name, sql FROM sqlite_schema ORDER BY name").fetchall()
 
 
-def _keep(path: Path, submission: TokenSubmission) -> None:
-    asyncio.run(_recorded(path, submission))
+def _save_submission(path: Path, submission: TokenSubmission) -> None:
+    asyncio.run(_save_submission_async(path, submission))
 
 
-async def _recorded(path: Path, submission: TokenSubmission) -> None:
+async def _save_submission_async(path: Path, submission: TokenSubmission) -> None:
     async with open_database_context(str(path)) as database:
         await SqlTokenRepository(database).save_submitted_domain_token(submission)

@@ -16,7 +16,7 @@ def data(tmp_path: Path) -> Path:
     return tmp_path / "postgresql"
 
 
-def clone_from_nowhere(data: Path) -> int:
+def clone_from_unreachable_primary(data: Path) -> int:
     """Run the program as Patroni does, with a socket at which nothing listens."""
     arguments = [
         f"--datadir={data}",
@@ -32,10 +32,10 @@ def read_copies(data: Path) -> list[str]:
 
 
 def test_data_is_set_aside_once_although_the_primary_does_not_answer(data: Path) -> None:
-    assert clone_from_nowhere(data)
+    assert clone_from_unreachable_primary(data)
     assert [path.name for path in data.parent.iterdir()] == ["former-data"]
     data.mkdir()
-    assert clone_from_nowhere(data)
+    assert clone_from_unreachable_primary(data)
     assert read_copies(data) == ["last copy"]
 
 
@@ -43,16 +43,16 @@ def test_data_is_set_aside_without_space_for_a_new_copy(
     data: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(database_clone, "MIN_FREE_BYTES_AFTER_CLONE", 1 << 60)
-    assert clone_from_nowhere(data)
+    assert clone_from_unreachable_primary(data)
     assert read_copies(data) == ["last copy"]
     assert "no_space_to_copy_database" in capfd.readouterr().err
 
 
-def test_it_does_not_fail_while_the_data_cannot_be_moved(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cloning_does_not_fail_while_the_data_cannot_be_moved(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     obstacle = data.with_name("former-data")
     obstacle.touch()
     monkeypatch.setattr(database_clone.time, "sleep", lambda _: obstacle.unlink())
-    clone_from_nowhere(data)
+    clone_from_unreachable_primary(data)
     assert read_copies(data) == ["last copy"]
 
 
@@ -60,5 +60,5 @@ def test_the_copy_uses_no_replication_slot(data: Path, monkeypatch: pytest.Monke
     """With a slot, the primary would count the unfinished copy as its synchronous standby."""
     commands: list[list[str]] = []
     monkeypatch.setattr(database_clone.subprocess, "call", lambda command: commands.append(command) or 1)
-    assert clone_from_nowhere(data)
+    assert clone_from_unreachable_primary(data)
     assert "--no-slot" in commands[-1]

@@ -17,7 +17,7 @@ from keystead.bootstrap.runtime.process import (
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write, set_failpoint_hook
 from keystead.errors import OperatorError
 
-SOME = "after-module-file"
+SAMPLE_FAILPOINT = "after-module-file"
 PROGRAM = """
 import os
 from keystead.bootstrap.runtime.process import arm_failpoints
@@ -30,7 +30,7 @@ for step in [*DurableWriteKind, *DurableWriteKind]:
 
 
 @pytest.fixture(autouse=True)
-def _disarmed() -> Iterator[None]:
+def _failpoint_cleanup() -> Iterator[None]:
     yield
     set_failpoint_hook(None)
 
@@ -40,10 +40,10 @@ def _disarmed() -> Iterator[None]:
     "environment",
     [
         {},
-        {FAILPOINT_VARIABLE: f"{SOME}:kill"},
+        {FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT}:kill"},
         {ENABLE_FAILPOINTS_VARIABLE: "1"},
-        {ENABLE_FAILPOINTS_VARIABLE: "0", FAILPOINT_VARIABLE: f"{SOME}:kill"},
-        {ENABLE_FAILPOINTS_VARIABLE: "", FAILPOINT_VARIABLE: f"{SOME}:kill"},
+        {ENABLE_FAILPOINTS_VARIABLE: "0", FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT}:kill"},
+        {ENABLE_FAILPOINTS_VARIABLE: "", FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT}:kill"},
     ],
 )
 def test_without_both_variables_every_failpoint_is_inert(environment: Mapping[str, str]) -> None:
@@ -54,30 +54,30 @@ def test_without_both_variables_every_failpoint_is_inert(environment: Mapping[st
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nth", ["", ":1", ":2"])
-def test_with_both_the_chosen_one_kills(nth: str) -> None:
+def test_with_both_variables_the_chosen_failpoint_kills_the_process(nth: str) -> None:
     """The process dies at the nth pass, and prints the name of the failpoint first."""
-    environment = {ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME}:kill{nth}"}
+    environment = {ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT}:kill{nth}"}
     ended = subprocess.run([sys.executable, "-c", PROGRAM], env=os.environ | environment, stderr=-1, check=False)
     assert ended.returncode == -signal.SIGKILL
-    assert ended.stderr.decode() == f"{FAILPOINT_MESSAGE_PREFIX}{SOME}\n"
+    assert ended.stderr.decode() == f"{FAILPOINT_MESSAGE_PREFIX}{SAMPLE_FAILPOINT}\n"
 
 
-def test_of_several_places_the_first_that_is_reached_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_first_of_several_failpoints_to_be_reached_triggers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Several failpoints may be named."""
     sent: list[signal.Signals] = []
     monkeypatch.setattr(signal, "raise_signal", sent.append)
-    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME},before-stage:kill"})
+    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT},before-stage:kill"})
     with mark_durable_write(DurableWriteKind.FENCE):
         assert sent == []
     with mark_durable_write(DurableWriteKind.STAGE):
         assert sent == [signal.SIGKILL]
 
 
-def test_the_time_of_being_there_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failpoint_triggers_only_on_its_nth_hit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the chosen failpoint counts, and it acts once."""
     sent: list[signal.Signals] = []
     monkeypatch.setattr(signal, "raise_signal", sent.append)
-    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME}:stop:3"})
+    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SAMPLE_FAILPOINT}:stop:3"})
     seen = []
     for _ in range(5):
         with mark_durable_write(DurableWriteKind.DECISION), mark_durable_write(DurableWriteKind.MODULE_FILE):
@@ -91,15 +91,15 @@ def test_the_time_of_being_there_is_counted(monkeypatch: pytest.MonkeyPatch) -> 
     [
         "",
         "nowhere:kill",
-        f"{SOME},nowhere:kill",
-        f"{SOME}",
-        f"{SOME}:explode",
-        f"{SOME}:kill:x",
-        f"{SOME}:kill:0",
-        f"{SOME}:kill:-1",
+        f"{SAMPLE_FAILPOINT},nowhere:kill",
+        f"{SAMPLE_FAILPOINT}",
+        f"{SAMPLE_FAILPOINT}:explode",
+        f"{SAMPLE_FAILPOINT}:kill:x",
+        f"{SAMPLE_FAILPOINT}:kill:0",
+        f"{SAMPLE_FAILPOINT}:kill:-1",
     ],
 )
-def test_what_names_no_failpoint_is_refused(chosen: str) -> None:
+def test_an_invalid_failpoint_setting_is_rejected(chosen: str) -> None:
     """A misspelt name does not let a test pass."""
     with pytest.raises(OperatorError, match="does not name a failpoint"):
         arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: chosen})

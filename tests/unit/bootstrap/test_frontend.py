@@ -24,12 +24,12 @@ def configuration(tmp_path: Path) -> CryptographyConfiguration:
     key.write_bytes(OperatorKey.generate(SystemRandomness(), "front end").dump())
     return CryptographyConfiguration(
         operator_key=str(key),
-        regions=[region(tmp_path)],
+        regions=[make_region_configuration(tmp_path)],
         authentication="unix:authentication.sock",
     )
 
 
-def region(path: Path, **changed: Any) -> RegionWithDatabaseConfiguration:
+def make_region_configuration(path: Path, **changed: Any) -> RegionWithDatabaseConfiguration:
     """Return a region whose domain and repository do not exist."""
     told = RegionWithDatabaseConfiguration(
         "us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite")
@@ -51,7 +51,7 @@ PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {
     "no operator key": ({"operator_key": "nowhere"}, "cannot read the operator key nowhere"),
     "an operator key that is none": ({"operator_key": "/dev/null"}, "/dev/null is not an OpenSSH Ed25519 private key"),
     "a domain id that is none": (
-        {"regions": [region(Path("/"), domain="my domain")]},
+        {"regions": [make_region_configuration(Path("/"), domain="my domain")]},
         "'my domain' is not a domain id",
     ),
     "no region": ({"regions": []}, "regions is empty"),
@@ -60,7 +60,7 @@ PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize(("change", "problem"), PROBLEMS.values(), ids=PROBLEMS.keys())
-def test_what_is_wrong_is_told(
+def test_configuration_errors_are_reported(
     tmp_path: Path, configuration: CryptographyConfiguration, change: dict[str, Any], problem: str
 ) -> None:
     """The error says what to do next, and no socket is bound."""

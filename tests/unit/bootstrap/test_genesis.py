@@ -29,7 +29,7 @@ PERMISSIONS = {
 }
 
 
-class Blank:
+class BlankModules:
     """Two blank modules with clients to them, and the founders."""
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Blank:
             for name, permissions in PERMISSIONS.items()
         )
         self.clients = {
-            host.name: ModuleClient(self.network.of(self.supervisor), host.name, self.dice)
+            host.name: ModuleClient(self.network.make_node(self.supervisor), host.name, self.dice)
             for host in self.domain.hosts
         }
         self.loop = loop
@@ -60,7 +60,7 @@ class Blank:
         process = SimProcess(host.name, self.loop)
 
         async def listen() -> None:
-            await self.network.of(process).listen(host.name, lambda: ModuleHandler(host.module))
+            await self.network.make_node(process).listen(host.name, lambda: ModuleHandler(host.module))
 
         await process.start(listen())
 
@@ -69,16 +69,16 @@ class Blank:
         for host in self.domain.hosts:
             host.pinned = domain
 
-    async def found_domain(self, pin: Callable[[DomainId], None]) -> bytes:
+    async def initialize_domain(self, pin: Callable[[DomainId], None]) -> bytes:
         """Found the domain."""
         return await create_domain(self.clients, self.founders, pin, self.domain.clock, self.dice)
 
 
-def at_the_beginning(story: Callable[[Blank], Awaitable[None]]) -> None:
+def run_with_blank_modules(story: Callable[[BlankModules], Awaitable[None]]) -> None:
     """Run a test with blank modules."""
 
     async def told() -> None:
-        blank = Blank()
+        blank = BlankModules()
         await blank.start()
         await story(blank)
 
@@ -88,8 +88,8 @@ def at_the_beginning(story: Callable[[Blank], Awaitable[None]]) -> None:
 def test_everyone_is_listed_and_has_signed() -> None:
     """The genesis lists each module and founder, and is version 0 at every module."""
 
-    async def story(blank: Blank) -> None:
-        encoded = await blank.found_domain(blank.pin)
+    async def story(blank: BlankModules) -> None:
+        encoded = await blank.initialize_domain(blank.pin)
         state = genesis.verify_genesis(encoded)
         assert {member.name for member in state.members} == {"module-1", "module-2"}
         assert {one.name: frozenset(one.permissions) for one in state.operators} == PERMISSIONS
@@ -100,14 +100,14 @@ def test_everyone_is_listed_and_has_signed() -> None:
             assert host.module.membership.installed_domain.state == state
             assert host.pinned == state.domain
 
-    at_the_beginning(story)
+    run_with_blank_modules(story)
 
 
-def test_the_first_key_is_asked_for_as_every_later_change() -> None:
+def test_the_first_domain_key_is_requested_like_any_later_change() -> None:
     """The token passes the usual verification, and proposing it installs nothing."""
 
-    async def story(blank: Blank) -> None:
-        encoded = await blank.found_domain(blank.pin)
+    async def story(blank: BlankModules) -> None:
+        encoded = await blank.initialize_domain(blank.pin)
         state = genesis.verify_genesis(encoded)
         clock = blank.domain.clock
         token = await propose_first_domain_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
@@ -116,15 +116,15 @@ def test_the_first_key_is_asked_for_as_every_later_change() -> None:
         assert len(successor.state.domain_keys) == 1
         assert [host.module.membership.installed_domain.state.version for host in blank.domain.hosts] == [0, 0]
 
-    at_the_beginning(story)
+    run_with_blank_modules(story)
 
 
 def test_a_module_that_is_not_pinned_signs_nothing() -> None:
     """Access to a module is not enough to found a domain with it: its configuration must name the domain."""
 
-    async def story(blank: Blank) -> None:
+    async def story(blank: BlankModules) -> None:
         with pytest.raises(NotPinned):
-            await blank.found_domain(lambda domain: None)
+            await blank.initialize_domain(lambda domain: None)
         assert all(host.module.membership.has_no_domain for host in blank.domain.hosts)
 
-    at_the_beginning(story)
+    run_with_blank_modules(story)

@@ -26,7 +26,7 @@ except Exception:
         ("supervisor.main", "supervise", "'none', 1, is_restart=False"),
     ],
 )
-def test_a_role_leaves_no_core_file_and_cannot_be_traced(module: str, function: str, argument: str) -> None:
+def test_a_service_leaves_no_core_file_and_cannot_be_traced(module: str, function: str, argument: str) -> None:
     """Even after a configuration error it writes no core file and is not dumpable (prctl(2), PR_GET_DUMPABLE)."""
     program = PROGRAM.format(module=module, function=function, argument=argument)
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)

@@ -10,7 +10,7 @@ from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.errors import OperatorError
 from keystead.host.config.schema import KeyStoreBackends
 from keystead.host.config.toml_io import load
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 
 GUIDE = Path(__file__).parents[3] / "docs" / "how-to" / "custom-key-stores.md"
 
@@ -25,9 +25,9 @@ def test_the_examples_of_the_guide_can_be_used(tmp_path: Path) -> None:
     assert [(one.token, one.user) for one in backing.clusters.values()] == [("payments", ""), ("hsm1", "kmsuser")]
 
 
-def test_a_module_is_told_of_a_key_store_service_by_its_public_key(tmp_path: Path) -> None:
+def test_a_module_identifies_a_key_store_service_by_its_public_key(tmp_path: Path) -> None:
     """Any other file is refused."""
-    key, file = person("key stores").key, tmp_path / "operator_key.pub"
+    key, file = make_person("key stores").key, tmp_path / "operator_key.pub"
     file.write_text(f"{key.openssh_public_key}\n")
     assert load_trusted_key(file, "key_stores") == key.public_key
     file.write_text("ssh-rsa AAAA\n")

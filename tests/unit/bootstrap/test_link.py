@@ -10,7 +10,7 @@ from keystead.host.config.schema import LinkConfiguration, LinkPeer
 from keystead.host.config.toml_io import dump
 
 
-def configured(**changed: object) -> LinkConfiguration:
+def make_link_configuration(**changed: object) -> LinkConfiguration:
     """Return a configuration with these fields."""
     fields = {"operator_key": "key", "domain_directory": "domain", "domain": "00" * 32, "host": "127.0.0.1"}
     return LinkConfiguration(**fields | changed)
@@ -20,7 +20,7 @@ def configured(**changed: object) -> LinkConfiguration:
 def test_root_secrets_cannot_be_offered_to_other_hosts(tmp_path: Path, address: str) -> None:
     """Neither with the socket names of the units, nor with those of ``keystead up``."""
     file = tmp_path / "link.toml"
-    file.write_text(dump(configured(offers={"module-1": address})))
+    file.write_text(dump(make_link_configuration(offers={"module-1": address})))
     with pytest.raises(ForbiddenError, match="never leave their host"):
         serve(file)
 
@@ -30,10 +30,10 @@ def test_root_secrets_cannot_be_offered_to_other_hosts(tmp_path: Path, address: 
     [{"offers": {"../x": "unix:a"}}, {"peers": [LinkPeer("..", "b:1")]}, {"peers": [LinkPeer("b", "b:1", ["a/b"])]}],
     ids=["service", "peer", "wanted service"],
 )
-def test_a_name_stays_one_part_of_a_path(tmp_path: Path, changed: dict[str, object]) -> None:
+def test_a_name_must_be_a_single_path_component(tmp_path: Path, changed: dict[str, object]) -> None:
     """Names of hosts and services become names of folders and sockets."""
     file = tmp_path / "link.toml"
-    file.write_text(dump(configured(**changed)))
+    file.write_text(dump(make_link_configuration(**changed)))
     with pytest.raises(OperatorError, match="matching regex"):
         serve(file)
 
@@ -41,9 +41,11 @@ def test_a_name_stays_one_part_of_a_path(tmp_path: Path, changed: dict[str, obje
 @pytest.mark.parametrize(
     ("changed", "modes"), [({}, (0o700, 0o600)), ({"group_may_connect": True}, (0o710, 0o660))], ids=["user", "group"]
 )
-def test_who_may_connect_reaches_the_socket(tmp_path: Path, changed: dict[str, object], modes: tuple[int, int]) -> None:
+def test_directory_permissions_match_socket_permissions(
+    tmp_path: Path, changed: dict[str, object], modes: tuple[int, int]
+) -> None:
     """The folder lets in whom the socket lets in, and nobody else."""
-    configuration = configured(sockets=f"unix:{tmp_path}/HOST/ROLE", **changed)
+    configuration = make_link_configuration(sockets=f"unix:{tmp_path}/HOST/ROLE", **changed)
     bound = _bind_proxy_socket(configuration, "host-b", "module-1")
     path = tmp_path / "host-b" / "module-1"
     assert (path.parent.stat().st_mode & 0o777, path.stat().st_mode & 0o777) == modes

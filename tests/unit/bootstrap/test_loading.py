@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 CLI_ONLY_IMPORTS = {"typer", "rich", "keystead.cli.app", "aws_encryption_sdk", "botocore"}
 """Modules of the command line."""
-UNNEEDED = {
+UNNEEDED_IMPORTS_BY_SERVICE = {
     "module": {"http.client"},
     "coordinator": {"http.client", "keystead.core.operations.table"},
     "authentication": {"http.client"},
@@ -38,7 +38,7 @@ for name in sys.modules.keys() - at_startup:
 """
 
 
-def loaded_by(program: str) -> set[str]:
+def list_imported_modules(program: str) -> set[str]:
     """Return the modules that a program has imported at its end."""
     command = [sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules)"]
     return set(subprocess.run(command, capture_output=True, text=True, check=True).stdout.split())
@@ -53,9 +53,9 @@ def test_the_security_module_loads_exactly_the_listed_code() -> None:
     assert listed - loaded == set(), f"remove these from {SECURITY_MODULE_IMPORTS.name}"
 
 
-def test_a_supervisor_that_comes_back_loads_no_more_than_it_needs() -> None:
+def test_a_restarted_supervisor_imports_only_the_modules_it_needs() -> None:
     """It imports neither the first start nor the command line."""
-    loaded = loaded_by("""
+    loaded = list_imported_modules("""
 import sys
 from contextlib import suppress
 from keystead.__main__ import main
@@ -70,25 +70,25 @@ with suppress(ValueError):
 @pytest.mark.parametrize(
     "role", ["module", "coordinator", "authentication", "cryptography", "keystores", "audit", "link"]
 )
-def test_a_role_loads_nothing_for_people(role: str) -> None:
+def test_a_service_imports_no_command_line_modules(role: str) -> None:
     """Roles never print tables or parse options, and serve Prometheus only if they are told to.
 
     Those that every service starts send no HTTP requests, except for a coordinator with webhooks.
     """
-    loaded = loaded_by(f"import keystead.bootstrap.{ServiceName(role).entry_point}")
-    assert loaded & ({*CLI_ONLY_IMPORTS, "prometheus_client"} | UNNEEDED.get(role, set())) == set()
+    loaded = list_imported_modules(f"import keystead.bootstrap.{ServiceName(role).entry_point}")
+    assert loaded & ({*CLI_ONLY_IMPORTS, "prometheus_client"} | UNNEEDED_IMPORTS_BY_SERVICE.get(role, set())) == set()
 
 
-def test_a_command_prepares_no_other_group() -> None:
+def test_a_command_builds_no_other_command_group() -> None:
     """To prepare all takes a tenth of the time of a command."""
     assert {"domain", "status", "up"} <= build_cli("domain").commands.keys()
     assert not {"audit", "domain"} & build_cli("status").commands.keys()
     assert {"audit", "domain", "status"} <= build_cli("unknown").commands.keys()
 
 
-def test_a_command_loads_nothing_of_the_others() -> None:
+def test_a_command_imports_no_modules_of_other_commands() -> None:
     """Otherwise help and completion would wait for cryptography and database libraries."""
-    loaded = loaded_by("""
+    loaded = list_imported_modules("""
 import sys
 from keystead.__main__ import main
 sys.argv[1:] = ["domain", "--help"]
@@ -99,9 +99,9 @@ main()
     assert "cryptography" not in loaded
 
 
-def test_a_command_loads_what_prints_tables_only_to_print_one() -> None:
+def test_a_command_imports_the_table_library_only_to_print_a_table() -> None:
     """Programs call commands with ``--json``, many times."""
-    loaded = loaded_by("""
+    loaded = list_imported_modules("""
 import sys
 from keystead.__main__ import main
 sys.argv[1:] = ["status", "--json", "--data", "nowhere"]

@@ -25,24 +25,24 @@ from tests.simulators.regions import FAR, NEAR
 @pytest.fixture(scope="module")
 def domain() -> ModuleDomain:
     """Return the domain of another region, at version 2."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     domain.change(AddDomainKey())
     return domain
 
 
-def written(folder: Path, domain: str) -> Path:
+def write_partner_configuration(folder: Path, domain: str) -> Path:
     """Pin a domain for the far region, and return the configuration file."""
     file = folder / "partners.toml"
     file.write_text(dump(TrustedRegionsConfiguration([PartnerDomain(FAR, str(folder / "domain"), domain)])))
     return file
 
 
-def test_a_partner_is_known_as_new_as_its_documents(tmp_path: Path, domain: ModuleDomain) -> None:
+def test_a_partner_has_the_newest_state_in_its_documents(tmp_path: Path, domain: ModuleDomain) -> None:
     """Each region has the newest state of its pinned domain. Other regions have none."""
     disk = HostDisk(tmp_path / "domain", public=True)
     domain.publish(disk, 0)
     domain.publish(disk, 1)
-    partners = TrustedRegions(written(tmp_path, domain.state.domain.hex()))
+    partners = TrustedRegions(write_partner_configuration(tmp_path, domain.state.domain.hex()))
     assert partners.get_domain_state(FAR) is None
     assert not partners.is_known_to_exclude(NEAR)  # not read yet
     partners.refresh()
@@ -56,17 +56,17 @@ def test_a_partner_is_known_as_new_as_its_documents(tmp_path: Path, domain: Modu
     assert [partners.is_known_to_exclude(one) for one in (NEAR, FAR)] == [True, False]
 
 
-def test_another_domain_than_the_pinned_one_is_no_partner(tmp_path: Path, domain: ModuleDomain) -> None:
+def test_only_the_pinned_domain_is_accepted_as_a_partner(tmp_path: Path, domain: ModuleDomain) -> None:
     """The id decides, whoever wrote the documents."""
     domain.publish(HostDisk(tmp_path / "domain", public=True), 0)
-    partners = TrustedRegions(written(tmp_path, bytes(32).hex()))
+    partners = TrustedRegions(write_partner_configuration(tmp_path, bytes(32).hex()))
     with pytest.raises(OperatorError, match="does not contain a valid chain of tokens"):
         partners.refresh()
     assert partners.get_domain_state(FAR) is None
     assert not partners.is_known_to_exclude(NEAR)
 
 
-def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_path: Path) -> None:
+def test_a_module_keeps_running_without_partners_and_logs_the_error_once(tmp_path: Path) -> None:
     """A missing file is not an error, since keys of a single region need no partners."""
     complaints: list[str] = []
     told = asyncio.Event()
@@ -77,7 +77,9 @@ def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_pa
 
     async def story() -> None:
         following = asyncio.create_task(watch_partner_domains(TrustedRegions(tmp_path / "none.toml"), complain))
-        wrong = asyncio.create_task(watch_partner_domains(TrustedRegions(written(tmp_path, "no id")), complain))
+        wrong = asyncio.create_task(
+            watch_partner_domains(TrustedRegions(write_partner_configuration(tmp_path, "no id")), complain)
+        )
         await told.wait()
         await asyncio.sleep(2 * PARTNER_DOMAIN_POLL_INTERVAL_SECONDS)
         following.cancel()
@@ -108,5 +110,5 @@ run_event_loop(print_first_problem())
 
 def test_the_partner_file_is_read_under_the_seccomp_filter(tmp_path: Path) -> None:
     """The reported problem is the invalid ID in the file, and not a forbidden system call."""
-    command = [sys.executable, "-c", WATCH_UNDER_SECCOMP, written(tmp_path, "no id")]
+    command = [sys.executable, "-c", WATCH_UNDER_SECCOMP, write_partner_configuration(tmp_path, "no id")]
     assert subprocess.check_output(command, text=True).startswith("OperatorError")

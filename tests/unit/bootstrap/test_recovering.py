@@ -44,20 +44,20 @@ from tests.simulators.modules import ModuleDomain
 pytestmark = pytest.mark.slow
 
 
-class Place:
+class RecoverySetup:
     """A domain with its documents, and a recovery member on a medium."""
 
     def __init__(self, folder: Path) -> None:
         self.medium = folder / "medium"
         self.domain = ModuleDomain()
         self.domain.clock.time = HostClock().now()  # the member uses this clock
-        self.domain.found()
+        self.domain.install_genesis()
         self.disk = HostDisk(folder / "domain", public=True)
         publish_genesis_document(self.disk, self.domain.genesis)
         self.documents = DomainTokenFiles(self.disk)
         self.change(AddDomainKey())
-        with create_offline_module(self.medium, self.view, passphrase()) as member:
-            self.member = self.listed(member, MemberRole.RECOVERY)
+        with create_offline_module(self.medium, self.view, make_passphrase()) as member:
+            self.member = self.make_member_entry(member, MemberRole.RECOVERY)
         self.change(AddMember(self.member))
 
     @property
@@ -68,14 +68,14 @@ class Place:
     def change(self, change: DomainChange) -> None:
         """Install a change at both modules, and publish it."""
         token = self.domain.propose(change)
-        promises = self.domain.promises(token)
+        promises = self.domain.collect_install_promises(token)
         self.domain.install(token)
         givers = [host.module.identity.id for host in self.domain.hosts]
         self.documents.publish_installed_token(
             self.domain.state.version, token, dict(zip(givers, promises, strict=True))
         )
 
-    def listed(self, member: RecoveryMember, role: MemberRole) -> Member:
+    def make_member_entry(self, member: RecoveryMember, role: MemberRole) -> Member:
         """Return the member as a request lists it."""
         said = member.get_public_identity()
         return Member.from_public_keys(
@@ -83,7 +83,7 @@ class Place:
         )
 
 
-def passphrase(text: str = "six words that dice have chosen") -> Secret:
+def make_passphrase(text: str = "six words that dice have chosen") -> Secret:
     """Return a passphrase."""
     return Secret.from_buffer(bytearray(text.encode()))
 
@@ -95,116 +95,133 @@ def _quick_passphrases(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Place:
+def recovery_setup(tmp_path: Path) -> RecoverySetup:
     """Return a domain with a recovery member."""
-    return Place(tmp_path)
+    return RecoverySetup(tmp_path)
 
 
-def test_it_follows_whatever_happened_while_it_was_away(place: Place) -> None:
+def test_a_recovery_member_catches_up_with_changes_made_while_it_was_offline(recovery_setup: RecoverySetup) -> None:
     """After two more changes it gets the newest domain keys, and a wrong passphrase leaves the medium unchanged."""
-    place.change(AddDomainKey())
-    place.change(AddDomainKey())
-    with load_offline_module(place.medium, place.view, passphrase()) as member:
+    recovery_setup.change(AddDomainKey())
+    recovery_setup.change(AddDomainKey())
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         assert member.propose_sealing_key().offer
     with (
         pytest.raises(ForbiddenError, match="passphrase is wrong"),
-        load_offline_module(place.medium, place.view, passphrase("another")),
+        load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase("another")),
     ):
         pass
 
 
-def test_an_older_copy_of_the_medium_takes_over_nothing(place: Place, tmp_path: Path) -> None:
+def test_an_older_copy_of_the_medium_cannot_take_over(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """After a renewal only the medium with the new sealing key can continue."""
-    shutil.copytree(place.medium, tmp_path / "copy")
-    with load_offline_module(place.medium, place.view, passphrase()) as member:
+    shutil.copytree(recovery_setup.medium, tmp_path / "copy")
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         offer = member.propose_sealing_key().offer
-    place.change(RenewSealingKey(offer))
-    with load_offline_module(place.medium, place.view, passphrase()) as member:
+    recovery_setup.change(RenewSealingKey(offer))
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         assert member.confirm_sealing_key_destruction().attestation
     with (
         pytest.raises(ForbiddenError, match="older copy"),
-        load_offline_module(tmp_path / "copy", place.view, passphrase()),
+        load_offline_module(tmp_path / "copy", recovery_setup.view, make_passphrase()),
     ):
         pass
 
 
-def test_older_documents_than_it_has_seen_are_refused(place: Place, tmp_path: Path) -> None:
+def test_a_recovery_member_rejects_documents_older_than_those_it_has_seen(
+    recovery_setup: RecoverySetup, tmp_path: Path
+) -> None:
     """Recovering with older documents would undo changes of the domain."""
     shutil.copytree(tmp_path / "domain", tmp_path / "former")
-    place.change(AddDomainKey())
-    with load_offline_module(place.medium, place.view, passphrase()):
+    recovery_setup.change(AddDomainKey())
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()):
         pass
-    former = DomainDirectory(HostDisk(tmp_path / "former"), place.domain.state.domain_id)
-    with pytest.raises(ForbiddenError, match="is older than"), load_offline_module(place.medium, former, passphrase()):
+    former = DomainDirectory(HostDisk(tmp_path / "former"), recovery_setup.domain.state.domain_id)
+    with (
+        pytest.raises(ForbiddenError, match="is older than"),
+        load_offline_module(recovery_setup.medium, former, make_passphrase()),
+    ):
         pass
 
 
-def test_a_token_without_its_promises_is_not_followed(place: Place) -> None:
+def test_a_token_without_its_promises_is_not_followed(recovery_setup: RecoverySetup) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
-    view = place.view
-    place.documents.publish_installed_token(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
-    with pytest.raises(ForbiddenError, match="cannot apply"), load_offline_module(place.medium, view, passphrase()):
+    view = recovery_setup.view
+    recovery_setup.documents.publish_installed_token(
+        recovery_setup.domain.state.version + 1, recovery_setup.domain.propose(AddDomainKey()), {}
+    )
+    with (
+        pytest.raises(ForbiddenError, match="cannot apply"),
+        load_offline_module(recovery_setup.medium, view, make_passphrase()),
+    ):
         pass
 
 
-class Taken(Exception):
+class DiskRemovedError(Exception):
     """The disk was removed."""
 
 
-class Interrupted(DomainTokenFiles):
+class InterruptedDocuments(DomainTokenFiles):
     """Documents on a disk that is removed before or after a write."""
 
-    def __init__(self, place: Place, when: str) -> None:
+    def __init__(self, place: RecoverySetup, when: str) -> None:
         super().__init__(place.disk)
         self.when = when
 
     def publish_pending_token(self, token: bytes) -> None:
         """Store a token, or fail."""
         if self.when == "before the token is kept":
-            raise Taken
+            raise DiskRemovedError
         super().publish_pending_token(token)
         if self.when == "after the token is kept":
-            raise Taken
+            raise DiskRemovedError
 
     def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish a token, or fail."""
         if self.when == "before it is published":
-            raise Taken
+            raise DiskRemovedError
         super().publish_installed_token(version, token, promises)
-        raise Taken
+        raise DiskRemovedError
 
 
 @pytest.mark.parametrize("when", ["before the token is kept", "after the token is kept", "before it is published", ""])
-def test_an_interrupted_recovery_goes_on(place: Place, when: str) -> None:
+def test_an_interrupted_recovery_can_be_resumed(recovery_setup: RecoverySetup, when: str) -> None:
     """The same command completes the recovery after a power failure at any step, and new modules follow."""
     added = [host.member for host in ModuleDomain(2, seed=7).hosts]
-    members = (msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *added)
+    members = (msgspec.structs.replace(recovery_setup.member, role=MemberRole.ACTIVE), *added)
     request = RecoverDomain(tuple(sorted(members, key=lambda one: one.id)))
-    approved = APPROVED_REQUEST_CODEC.decode(place.domain.approved(request))
-    version = place.domain.state.version
-    with pytest.raises(Taken), load_offline_module(place.medium, place.view, passphrase()) as member:
-        member.apply_approved_change(approved, Interrupted(place, when))
-    with load_offline_module(place.medium, place.view, passphrase()) as member:
+    approved = APPROVED_REQUEST_CODEC.decode(recovery_setup.domain.make_approved_request(request))
+    version = recovery_setup.domain.state.version
+    with (
+        pytest.raises(DiskRemovedError),
+        load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member,
+    ):
+        member.apply_approved_change(approved, InterruptedDocuments(recovery_setup, when))
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         if when == "before it is published":  # already promised
             with pytest.raises(PromiseBroken):
                 member.apply_approved_change(
-                    APPROVED_REQUEST_CODEC.decode(place.domain.approved(request)), place.documents
+                    APPROVED_REQUEST_CODEC.decode(recovery_setup.domain.make_approved_request(request)),
+                    recovery_setup.documents,
                 )
         if when:
-            assert member.apply_approved_change(approved, place.documents) == version + 1
-    assert place.view.state.version == version + 1
-    assert place.view.state.active_member_ids == {one.id for one in members}
+            assert member.apply_approved_change(approved, recovery_setup.documents) == version + 1
+    assert recovery_setup.view.state.version == version + 1
+    assert recovery_setup.view.state.active_member_ids == {one.id for one in members}
 
 
-def test_a_medium_is_never_overwritten(place: Place, tmp_path: Path) -> None:
+def test_a_medium_is_never_overwritten(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """An existing member is opened again. A directory with other files is refused."""
-    with create_offline_module(place.medium, place.view, passphrase()) as member:
-        assert place.listed(member, MemberRole.RECOVERY) == place.member
-    with pytest.raises(ForbiddenError, match="not empty"), create_offline_module(tmp_path, place.view, passphrase()):
+    with create_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+        assert recovery_setup.make_member_entry(member, MemberRole.RECOVERY) == recovery_setup.member
+    with (
+        pytest.raises(ForbiddenError, match="not empty"),
+        create_offline_module(tmp_path, recovery_setup.view, make_passphrase()),
+    ):
         pass
     with (
         pytest.raises(NotFoundError, match="does not contain"),
-        load_offline_module(tmp_path, place.view, passphrase()),
+        load_offline_module(tmp_path, recovery_setup.view, make_passphrase()),
     ):
         pass
 
@@ -223,21 +240,21 @@ def test_the_passphrase_is_one_line_of_a_file(tmp_path: Path) -> None:
     assert isinstance(error.value, UsageError)
 
 
-def test_requests_take_what_a_member_said_from_a_file(place: Place, tmp_path: Path) -> None:
+def test_requests_read_a_members_identity_from_a_file(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """The member's identity can add it, and is refused for other requests."""
     said = tmp_path / "recovery.identity"
-    with load_offline_module(place.medium, place.view, passphrase()) as member:
+    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         said.write_bytes(encode_reply(UNSOLICITED_CALL_NUMBER, member.get_public_identity()))
     peers = LocalServicesClient(tmp_path)
-    assert peers.fetch_module_public_keys(f"file:{said}", "recovery").id == place.member.id
+    assert peers.fetch_module_public_keys(f"file:{said}", "recovery").id == recovery_setup.member.id
     with pytest.raises(FormatError):
         peers.fetch_proposed_sealing_key(f"file:{said}")
 
 
-def test_who_takes_over_is_named_where_there_is_a_choice(place: Place) -> None:
+def test_the_recovery_member_must_be_named_if_there_are_several(recovery_setup: RecoverySetup) -> None:
     """A single recovery member needs no name. It becomes active."""
-    state = place.domain.state
-    assert select_recovery_member(state, None) == msgspec.structs.replace(place.member, role=MemberRole.ACTIVE)
+    state = recovery_setup.domain.state
+    assert select_recovery_member(state, None) == msgspec.structs.replace(recovery_setup.member, role=MemberRole.ACTIVE)
     with pytest.raises(NotFoundError, match="no such recovery member"):
         select_recovery_member(state, "module-1")
     several = msgspec.structs.replace(
@@ -248,22 +265,26 @@ def test_who_takes_over_is_named_where_there_is_a_choice(place: Place) -> None:
     assert select_recovery_member(several, "module-1").name == "module-1"
 
 
-def test_new_modules_are_made_once_and_must_be_here(place: Place, tmp_path: Path) -> None:
+def test_new_modules_are_created_once_and_must_be_in_the_data_directory(
+    recovery_setup: RecoverySetup, tmp_path: Path
+) -> None:
     """Their names are new. A request from another directory, or of another kind, is refused."""
-    state, data = place.domain.state, tmp_path / "data"
+    state, data = recovery_setup.domain.state, tmp_path / "data"
     (data / "module-2").mkdir(parents=True)
     made_here = create_replacement_modules(data, state)
     assert [one.name for one in made_here] == ["module-3", "module-4"]
     members = tuple(
-        sorted((msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *made_here), key=lambda one: one.id)
+        sorted(
+            (msgspec.structs.replace(recovery_setup.member, role=MemberRole.ACTIVE), *made_here), key=lambda one: one.id
+        )
     )
-    approved = APPROVED_REQUEST_CODEC.decode(place.domain.approved(RecoverDomain(members)))
+    approved = APPROVED_REQUEST_CODEC.decode(recovery_setup.domain.make_approved_request(RecoverDomain(members)))
     assert list_modules_added_by_recovery(data, state, approved) == ["module-3", "module-4"]
     with pytest.raises(NotFoundError, match="there is no module-3"):
         list_modules_added_by_recovery(tmp_path, state, approved)
     with pytest.raises(ForbiddenError, match="not a recovery"):
         list_modules_added_by_recovery(
-            data, state, APPROVED_REQUEST_CODEC.decode(place.domain.approved(AddDomainKey()))
+            data, state, APPROVED_REQUEST_CODEC.decode(recovery_setup.domain.make_approved_request(AddDomainKey()))
         )
 
 
@@ -271,11 +292,13 @@ OPTIONS = RequestOptions(output=Path("request"), lifetime_ms=60, sign_with=(), a
 
 
 @pytest.fixture
-def region(place: Place, tmp_path: Path) -> Path:
+def region(recovery_setup: RecoverySetup, tmp_path: Path) -> Path:
     """Return the data directory of a further region, with the domain's documents."""
     region = tmp_path / "data" / "regions" / "us-east-1"
     shutil.copytree(tmp_path / "domain", region / "domain")
-    decided = Installation(account_id="123456789012", region="us-east-1", domain=place.domain.state.domain.hex())
+    decided = Installation(
+        account_id="123456789012", region="us-east-1", domain=recovery_setup.domain.state.domain.hex()
+    )
     DataDirectory(region).complete_initialization(decided)
     return region
 
@@ -298,7 +321,7 @@ def test_no_region_is_recovered_while_the_service_runs(region: Path, tmp_path: P
     ],
     ids=["recovery begin", "module add", "module remove"],
 )
-def test_nobody_but_its_owner_writes_in_a_data_directory(
+def test_only_its_owner_can_write_to_a_data_directory(
     region: Path, write: Callable[[Path], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Root would follow links there, and the service could not read root's files."""

@@ -19,10 +19,10 @@ from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import add_length_prefix, serve_responses
 from tests.simulators.modules import LogLines
 
-DICE = SystemRandomness()
+RANDOMNESS = SystemRandomness()
 
 
-class Awaited(LogLines):
+class OnDemandDeviceStarter(LogLines):
     """Starts a device service once a module waits for it."""
 
     def __init__(self, socket: Path) -> None:
@@ -42,7 +42,7 @@ class Awaited(LogLines):
         self._served.close()
 
 
-class InVain(LogLines):
+class MissingSecretWatcher(LogLines):
     """Signals when a keeper has answered that it has no secret for a module."""
 
     def __init__(self) -> None:
@@ -52,40 +52,42 @@ class InVain(LogLines):
     def write(self, line: bytes, /) -> None:
         """Read a line of the log."""
         super().write(line)
-        if self.events("root secret not kept"):
+        if self.find_events("root secret not kept"):
             self.told.set()
 
 
-def configured(folder: Path, name: str, **more: str) -> ModuleConfiguration:
+def make_module_configuration(folder: Path, name: str, **more: str) -> ModuleConfiguration:
     """Return the configuration of a module, by default with its root secret in memory."""
     fields = {"root_slot": "memory", "keeper": f"unix:{folder}/{name}.keeper", "keepers": f"{folder}/*.keeper"}
     return ModuleConfiguration(name=name, directory=name, listen="", pin="", **fields | more)  # type: ignore[arg-type]
 
 
-def slot(
+def make_root_secret_storage(
     folder: Path, name: str, lines: LogLines | None = None, /, **more: str
 ) -> AbstractAsyncContextManager[RootSecretStorage]:
     """Return a module's root slot, which also keeps the secrets of others."""
     event_log = EventLog(lines or LogLines(), HostClock())
-    return open_root_secret_storage(configured(folder, name, **more), HostDisk(folder / name), DICE, event_log)
+    return open_root_secret_storage(
+        make_module_configuration(folder, name, **more), HostDisk(folder / name), RANDOMNESS, event_log
+    )
 
 
-def test_modules_that_begin_together_keep_each_other_s_secrets(tmp_path: Path) -> None:
+def test_modules_that_start_together_hold_each_others_root_secrets(tmp_path: Path) -> None:
     """Each waits for another one. After a restart a module gets its secret back from any other."""
-    lines = InVain()
+    lines = MissingSecretWatcher()
 
     async def lives(name: str) -> bytes:
-        async with slot(tmp_path, name, lines) as found:
+        async with make_root_secret_storage(tmp_path, name, lines) as found:
             assert found.kind is RootSecretStorageKind.MEMORY
-            return open_state_store(found, HostDisk(tmp_path / name), DICE).identity.id
+            return open_state_store(found, HostDisk(tmp_path / name), RANDOMNESS).identity.id
 
     async def story() -> None:
-        async with slot(tmp_path, "other", root_slot="file"):
+        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):
             first = await lives("one")
             assert await lives("one") == first
             assert await asyncio.gather(lives("two"), lives("three"))
         assert not lines.told.is_set()
-        async with slot(tmp_path, "other", root_slot="file"):  # another process, without secrets
+        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):  # another process, without secrets
             waiting = asyncio.create_task(lives("one"))
             await lines.told.wait()
             assert not waiting.done()
@@ -104,17 +106,17 @@ def test_modules_that_begin_together_keep_each_other_s_secrets(tmp_path: Path) -
     ],
     ids=["from file to memory", "from memory to file", "without keepers", "without a device"],
 )
-def test_a_module_has_one_kind_of_slot_for_life(
+def test_a_module_cannot_change_its_kind_of_root_secret_storage(
     tmp_path: Path, before: dict[str, str], after: dict[str, str], error: type[OperatorError], told: str
 ) -> None:
     """A change of the kind would hide that a secret was once on disk."""
 
     async def story() -> None:
-        async with slot(tmp_path, "other", root_slot="file"):
-            async with slot(tmp_path, "one", **before) as found:
-                open_state_store(found, HostDisk(tmp_path / "one"), DICE)
+        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):
+            async with make_root_secret_storage(tmp_path, "one", **before) as found:
+                open_state_store(found, HostDisk(tmp_path / "one"), RANDOMNESS)
             with pytest.raises(error, match=told):
-                async with slot(tmp_path, "one", **after):
+                async with make_root_secret_storage(tmp_path, "one", **after):
                     pass
 
     asyncio.run(story())
@@ -122,14 +124,14 @@ def test_a_module_has_one_kind_of_slot_for_life(
 
 def test_a_module_waits_for_its_device(tmp_path: Path) -> None:
     """And says so. Its device service may start later."""
-    lines = Awaited(tmp_path / "device")
+    lines = OnDemandDeviceStarter(tmp_path / "device")
 
     async def story() -> None:
         more = {"root_slot": "pkcs11", "device": f"unix:{tmp_path}/device"}
-        async with slot(tmp_path, "one", lines, **more) as found:
+        async with make_root_secret_storage(tmp_path, "one", lines, **more) as found:
             assert found.kind is RootSecretStorageKind.PKCS11
 
     asyncio.run(story())
     lines.close()
-    (awaited,) = lines.events("device awaited")
+    (awaited,) = lines.find_events("device awaited")
     assert "no device service listens" in awaited["reason"]

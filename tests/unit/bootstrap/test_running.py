@@ -25,14 +25,14 @@ def test_each_event_is_a_line_of_json(capfd: pytest.CaptureFixture[str]) -> None
     ]
 
 
-def test_a_role_goes_on_when_its_log_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_service_keeps_running_when_its_log_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lines are lost, and the role continues."""
     with Path("/dev/full").open("w", encoding="ascii") as full:
         monkeypatch.setattr(sys, "stderr", full)
         ServiceLog("coordinator", SettableClock(0)).error("configuration_not_followed")
 
 
-def test_what_fails_each_time_is_written_once(capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_repeated_failure_is_logged_once(capfd: pytest.CaptureFixture[str]) -> None:
     """It is written again after a while, or for another reason."""
     clock = SettableClock(0)
     log = ServiceLog("coordinator", clock)

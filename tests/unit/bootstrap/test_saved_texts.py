@@ -34,7 +34,7 @@ ADA = OperatorKey.generate(SeededRandomness(1, "Ada"), "Ada")
 GRANTS = (
     '{"Grants": [{"GrantId": "1", "GranteePrincipal": "arn:aws:iam::111122223333:root", "Operations": ["Decrypt"]}]}'
 )
-SAVED = {
+FILE_ENCODERS = {
     "UTF-8 with a mark": lambda text: codecs.BOM_UTF8 + text.encode(),
     "UTF-16": lambda text: codecs.BOM_UTF16_LE + text.encode("utf-16-le"),
     "UTF-16, big end first": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
@@ -44,7 +44,7 @@ SAVED = {
 }
 
 
-def said(*passphrases: Secret) -> list[bytes]:
+def read_passphrase_bytes(*passphrases: Secret) -> list[bytes]:
     """Return the bytes of the passphrases."""
     return [bytes(one.view) for one in passphrases]
 
@@ -68,22 +68,25 @@ READERS: dict[str, tuple[str, Callable[[Path], object]]] = {
     "signature": (armor(ADA.sign(SSHSIG_NAMESPACE, b"request")), lambda file: read_signatures([file])),
     "certificates": ("-----BEGIN CERTIFICATE-----\n", lambda file: certificates(file).splitlines()),
     "pin": (f"{'ab' * 32}\n", _read_pinned_domain_id),
-    "passphrase": ("six words that dice have chosen\n", lambda file: said(*read_passphrases(file))[0]),
-    "new passphrase": ("six words that dice have chosen\n", lambda file: said(choose_passphrase(file))),
+    "passphrase": ("six words that dice have chosen\n", lambda file: read_passphrase_bytes(*read_passphrases(file))[0]),
+    "new passphrase": (
+        "six words that dice have chosen\n",
+        lambda file: read_passphrase_bytes(choose_passphrase(file)),
+    ),
     "credentials": ('{"access_key_id": "a", "secret_access_key": "s"}', lambda file: read_credentials(file.parent)),
 }
 
 
-@pytest.mark.parametrize("saved", SAVED)
+@pytest.mark.parametrize("saved", FILE_ENCODERS)
 @pytest.mark.parametrize("kind", READERS)
-def test_a_file_says_the_same_however_it_was_saved(tmp_path: Path, kind: str, saved: str) -> None:
+def test_a_file_is_read_the_same_in_every_encoding(tmp_path: Path, kind: str, saved: str) -> None:
     """Windows editors write byte-order marks, and its shell writes UTF-16."""
     text, read = READERS[kind]
     file = tmp_path / "credentials"
     file.write_bytes(text.encode())
     expected = read(file)
     assert expected
-    file.write_bytes(SAVED[saved](text))
+    file.write_bytes(FILE_ENCODERS[saved](text))
     assert read(file) == expected
 
 
@@ -105,7 +108,7 @@ def test_a_file_says_the_same_however_it_was_saved(tmp_path: Path, kind: str, sa
         ("new passphrase", "six\u00a0words that dice have chosen", r"line 1, column 4 \(NO-BREAK SPACE\)"),
     ],
 )
-def test_a_character_that_cannot_be_there_is_named(tmp_path: Path, kind: str, text: str, told: str) -> None:
+def test_an_invalid_character_is_named(tmp_path: Path, kind: str, text: str, told: str) -> None:
     """A character that looks like a space is hard to find by eye."""
     file = tmp_path / "file"
     file.write_text(text)
@@ -113,21 +116,21 @@ def test_a_character_that_cannot_be_there_is_named(tmp_path: Path, kind: str, te
         READERS[kind][1](file)
 
 
-def test_a_blank_between_the_parts_of_a_public_key_is_a_blank(tmp_path: Path) -> None:
+def test_any_space_character_separates_the_fields_of_a_public_key(tmp_path: Path) -> None:
     """Lines copied from a web page may contain other kinds of spaces."""
     file = tmp_path / "ada.pub"
     file.write_text(ADA.openssh_public_key.replace(" ", "\u00a0"))
     assert build_change_to_add_operator("Ada", file, []).operator.public_key == ADA.public_key
 
 
-def test_what_is_no_text_is_refused_by_its_place() -> None:
+def test_undecodable_bytes_are_rejected_with_their_position() -> None:
     """A letter in a legacy encoding is ambiguous."""
     with pytest.raises(FormatError, match=r"^line 2, column 3 is not valid UTF-8"):
         decode_text("ab\nM\u00fcller".encode("latin-1").replace(b"M", b"Mu"))
 
 
-def test_a_passphrase_that_was_set_with_a_mark_is_still_known(tmp_path: Path) -> None:
+def test_a_passphrase_that_was_set_with_a_byte_order_mark_still_works(tmp_path: Path) -> None:
     """Former versions treated the mark as the first character."""
     file = tmp_path / "file"
     file.write_bytes(codecs.BOM_UTF8 + b"six words\n")
-    assert said(*read_passphrases(file)) == [b"six words", codecs.BOM_UTF8 + b"six words"]
+    assert read_passphrase_bytes(*read_passphrases(file)) == [b"six words", codecs.BOM_UTF8 + b"six words"]

@@ -13,12 +13,12 @@ from tests.simulators.attestation import Platform
 NOW = 1_790_000_000_000
 
 
-def test_without_a_root_nothing_is_believed() -> None:
+def test_no_attestation_is_trusted_without_a_root_certificate() -> None:
     """This is the default."""
     assert isinstance(load_attestation_verifier([], SystemRandomness()), UnconfiguredAttestationVerifier)
 
 
-def test_roots_of_several_files_are_believed(tmp_path: Path) -> None:
+def test_root_certificates_from_several_files_are_trusted(tmp_path: Path) -> None:
     """All files count."""
     platforms, files = (Platform(), Platform()), []
     for number, platform in enumerate(platforms):
@@ -27,10 +27,10 @@ def test_roots_of_several_files_are_believed(tmp_path: Path) -> None:
         files.append(str(file))
     believed = load_attestation_verifier(files, SystemRandomness())
     for platform in platforms:
-        assert believed.verify_document(platform.document(NOW), NOW).conditions
+        assert believed.verify_document(platform.make_document(NOW), NOW).conditions
 
 
-def test_what_is_wrong_is_told(tmp_path: Path) -> None:
+def test_configuration_errors_are_reported(tmp_path: Path) -> None:
     """Missing files and files without certificates are reported."""
     with pytest.raises(OperatorError, match="cannot read the root of trust nowhere"):
         load_attestation_verifier(["nowhere"], SystemRandomness())

@@ -12,7 +12,7 @@ from keystead.errors import OperatorError
 from keystead.transport.http.parsing import HttpLimits
 
 
-def test_a_role_may_open_what_the_host_allows_but_not_without_end() -> None:
+def test_the_file_descriptor_limit_is_raised_up_to_a_maximum() -> None:
     """Idle connections use memory, so their number is limited."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, before[1]))
@@ -25,7 +25,7 @@ def test_a_role_may_open_what_the_host_allows_but_not_without_end() -> None:
     assert 2 * HttpLimits().max_connections == MAX_FILE_DESCRIPTORS
 
 
-def test_a_problem_that_ends_a_role_is_told_as_such(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_that_stops_a_service_is_not_reported_as_an_exception_group(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not as a group of exceptions, which a role's tasks raise, and which nobody would understand."""
     monkeypatch.setattr(process, "_tune_garbage_collector", lambda: None)
 
@@ -38,7 +38,7 @@ def test_a_problem_that_ends_a_role_is_told_as_such(monkeypatch: pytest.MonkeyPa
         process.run_event_loop(role())
 
 
-def test_garbage_is_collected_once_a_role_runs() -> None:
+def test_garbage_is_collected_once_a_service_runs() -> None:
     """It is not while modules are loaded."""
     thresholds, enabled = gc.get_threshold(), []
 

@@ -21,7 +21,7 @@ signal.pause()
 
 
 @contextmanager
-def family(act: str = "") -> Iterator[subprocess.Popen[str]]:
+def run_process_group(act: str = "") -> Iterator[subprocess.Popen[str]]:
     """Run three processes, each of which writes its number and id; ``act`` is what they do before."""
     command = [sys.executable, "-c", PROGRAM.format(act=act)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as parent:
@@ -31,7 +31,7 @@ def family(act: str = "") -> Iterator[subprocess.Popen[str]]:
             parent.kill()
 
 
-def started(parent: subprocess.Popen[str], count: int) -> dict[int, int]:
+def read_started_pids(parent: subprocess.Popen[str], count: int) -> dict[int, int]:
     """Return the ids of the next processes that start, by number."""
     assert parent.stdout is not None
     lines = [parent.stdout.readline().split() for _ in range(count)]
@@ -40,11 +40,11 @@ def started(parent: subprocess.Popen[str], count: int) -> dict[int, int]:
 
 def test_a_process_that_ends_is_replaced_by_another_one_with_its_number() -> None:
     """The others go on."""
-    with family() as parent:
-        first = started(parent, 3)
+    with run_process_group() as parent:
+        first = read_started_pids(parent, 3)
         assert sorted(first) == [1, 2, 3]
         os.kill(first[2], signal.SIGKILL)
-        (again,) = started(parent, 1).items()
+        (again,) = read_started_pids(parent, 1).items()
         assert again[0] == 2
         assert again[1] not in first.values()
         parent.terminate()
@@ -53,10 +53,10 @@ def test_a_process_that_ends_is_replaced_by_another_one_with_its_number() -> Non
         assert '"event":"process_ended","process":2,"status":-9' in parent.stderr.read()
 
 
-def test_the_others_end_with_their_parent() -> None:
+def test_workers_exit_with_their_parent() -> None:
     """Also if it is killed, so that whoever starts it again finds no old ones."""
-    with family() as parent:
-        processes = started(parent, 3)
+    with run_process_group() as parent:
+        processes = read_started_pids(parent, 3)
         descriptors = [os.pidfd_open(process) for process in processes.values()]
         parent.kill()
         for descriptor in descriptors:
@@ -64,7 +64,7 @@ def test_the_others_end_with_their_parent() -> None:
             os.close(descriptor)
 
 
-def test_all_end_if_one_cannot_even_start() -> None:
+def test_all_processes_exit_if_one_cannot_start() -> None:
     """Then whoever started them is told, as if there were only one."""
-    with family("if number == 2: sys.exit(1)") as parent:
+    with run_process_group("if number == 2: sys.exit(1)") as parent:
         assert parent.wait(30) == STARTUP_FAILURE_EXIT_STATUS

@@ -8,11 +8,11 @@ from textwrap import dedent
 
 from keystead.bootstrap.runtime.process import SCHEDULER_SLICE_NS
 
-SLICES_SINCE = (6, 12)
+MIN_LINUX_VERSION_FOR_SLICES = (6, 12)
 """The first Linux version with a slice for each process."""
 
 
-def after(statement: str) -> list[str]:
+def read_scheduling_after(statement: str) -> list[str]:
     """Return niceness, policy and slice of a process after a statement, and those of its child."""
     told = dedent(
         """
@@ -35,14 +35,17 @@ def after(statement: str) -> list[str]:
     return ended.stdout.splitlines()
 
 
-def test_turns_are_longer_and_nothing_else_changes() -> None:
+def test_scheduler_slices_are_longer_and_nothing_else_changes() -> None:
     """Niceness and policy do not change; child processes inherit the slice."""
     release = tuple(int(part) for part in Path("/proc/sys/kernel/osrelease").read_text().split(".")[:2])
-    turn = SCHEDULER_SLICE_NS if release >= SLICES_SINCE else 0
-    assert after("os.nice(3); assert request_long_scheduler_slices()") == [f"{os.nice(0) + 3} 0 {turn}"] * 2
+    turn = SCHEDULER_SLICE_NS if release >= MIN_LINUX_VERSION_FOR_SLICES else 0
+    assert (
+        read_scheduling_after("os.nice(3); assert request_long_scheduler_slices()")
+        == [f"{os.nice(0) + 3} 0 {turn}"] * 2
+    )
 
 
 def test_a_policy_that_the_operator_chose_stays() -> None:
     """A batch process stays one."""
     batch = "os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))"
-    assert after(f"{batch}; assert not request_long_scheduler_slices()") == after(batch)
+    assert read_scheduling_after(f"{batch}; assert not request_long_scheduler_slices()") == read_scheduling_after(batch)

@@ -16,11 +16,11 @@ from keystead.transport.unix import UnixNetwork
 from tests.simulators.simulated_host import SettableClock
 
 
-async def _report() -> MonitoringReport:
+async def _make_report() -> MonitoringReport:
     return MonitoringReport("", (metrics.HTTP_CONNECTIONS_METRIC.sample(3),))
 
 
-def free_port() -> int:
+def find_unused_port() -> int:
     """Return a port of the loopback address that nobody uses."""
     with socket.socket() as found:
         found.bind(("127.0.0.1", 0))
@@ -28,12 +28,12 @@ def free_port() -> int:
         return port
 
 
-def test_metrics_are_served_at_socket_and_port_until_the_role_ends(tmp_path: Path) -> None:
+def test_metrics_are_served_on_socket_and_port_until_the_service_stops(tmp_path: Path) -> None:
     """With those that every process has."""
-    address, port = f"unix:{tmp_path}/monitoring", free_port()
+    address, port = f"unix:{tmp_path}/monitoring", find_unused_port()
 
     async def script() -> tuple[MonitoringReport, str]:
-        async with serve_monitoring(_report, SettableClock(5_000), address, port):
+        async with serve_monitoring(_make_report, SettableClock(5_000), address, port):
             read = await asyncio.to_thread(lambda: urlopen(f"http://127.0.0.1:{port}/metrics").read().decode())
             return await read_report(UnixNetwork(), address), read
 
@@ -46,12 +46,12 @@ def test_metrics_are_served_at_socket_and_port_until_the_role_ends(tmp_path: Pat
         urlopen(f"http://127.0.0.1:{port}/metrics")
 
 
-def test_a_port_that_is_taken_is_told(tmp_path: Path) -> None:
+def test_a_port_in_use_is_reported(tmp_path: Path) -> None:
     """And the socket is closed."""
     address = f"unix:{tmp_path}/monitoring"
 
     async def script(port: int) -> None:
-        async with serve_monitoring(_report, SettableClock(), address, port):
+        async with serve_monitoring(_make_report, SettableClock(), address, port):
             raise AssertionError
 
     with socket.socket() as taken:

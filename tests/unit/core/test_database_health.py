@@ -24,20 +24,20 @@ def make_standby(lag_bytes: int = 0, **fields: Any) -> ServerStatus:
     return make_status(role="replica", xlog={"replayed_location": POSITION - lag_bytes}, **fields)
 
 
-SYNCHRONOUS = make_standby(sync_standby=True)
+SYNCHRONOUS_STANDBY = make_standby(sync_standby=True)
 
 
 @pytest.mark.parametrize(
     ("statuses", "standings"),
     [
         pytest.param(
-            {"a": make_primary("master", b="sync", c="async"), "b": SYNCHRONOUS, "c": make_standby()},
+            {"a": make_primary("master", b="sync", c="async"), "b": SYNCHRONOUS_STANDBY, "c": make_standby()},
             "primary synchronous standby",
             id="healthy, with the words of Patroni 3",
         ),
-        pytest.param({"b": SYNCHRONOUS, "c": make_standby()}, "away synchronous standby", id="dead primary"),
+        pytest.param({"b": SYNCHRONOUS_STANDBY, "c": make_standby()}, "away synchronous standby", id="dead primary"),
         pytest.param(
-            {"a": make_primary(c="sync"), "b": SYNCHRONOUS, "c": make_standby()},
+            {"a": make_primary(c="sync"), "b": SYNCHRONOUS_STANDBY, "c": make_standby()},
             "primary behind standby",
             id="etcd names a standby that does not stream",
         ),
@@ -47,13 +47,13 @@ SYNCHRONOUS = make_standby(sync_standby=True)
             id="lagging and starting",
         ),
         pytest.param(
-            {"a": make_primary(), "b": make_primary(timeline=2, c="sync"), "c": SYNCHRONOUS},
+            {"a": make_primary(), "b": make_primary(timeline=2, c="sync"), "c": SYNCHRONOUS_STANDBY},
             "behind primary synchronous",
             id="former primary",
         ),
     ],
 )
-def test_servers_are_classified_by_what_they_say(statuses: dict[str, ServerStatus], standings: str) -> None:
+def test_servers_are_classified_by_their_reported_status(statuses: dict[str, ServerStatus], standings: str) -> None:
     assert list(database_health.classify_servers("abc", statuses).values()) == standings.split()
 
 

@@ -15,16 +15,21 @@ HEAD = cbor2.dumps(change_request.CHANGE_REQUEST_TYPE_NAME) + cbor2.dumps(1) + c
 TAIL = cbor2.dumps(1) + cbor2.dumps(bytes(16))
 
 
-def rule(depth: int, place: int = 0) -> bytes:
+def make_rule_with_shared_values(depth: int, place: int = 0) -> bytes:
     """Return a rule with two equal parts, and so on, each encoded once and shared (tags 28 and 29)."""
     if depth == 0:
         return b"\xd8\x1c" + cbor2.dumps([1, 1, []])
-    return b"\xd8\x1c\x83\x02\x01\x82" + rule(depth - 1, place + 1) + b"\xd8\x1d" + cbor2.dumps(place + 1)
+    return (
+        b"\xd8\x1c\x83\x02\x01\x82"
+        + make_rule_with_shared_values(depth - 1, place + 1)
+        + b"\xd8\x1d"
+        + cbor2.dumps(place + 1)
+    )
 
 
 def test_shared_values_are_refused_before_they_are_expanded() -> None:
     """Otherwise a short request could expand to 2^40 rules."""
-    encoded = b"\x87" + HEAD + b"\x82\x06\x82" + rule(DEPTH) + b"\x80" + TAIL
+    encoded = b"\x87" + HEAD + b"\x82\x06\x82" + make_rule_with_shared_values(DEPTH) + b"\x80" + TAIL
     assert len(encoded) < 600
     with pytest.raises(FormatError):
         change_request.CODEC.decode(encoded)

@@ -22,11 +22,11 @@ SOURCE = Path(keystead.__file__).parent
 REPOSITORIES = [
     SOURCE / "persistence" / f"{name}.py" for name in ("domain_tokens", "key_writer", "rewrapping", "rotations")
 ]
-READING = {"get_latest", "list_accepted_domain_tokens", "list_abandoned_domain_tokens"}
+READ_ONLY_METHODS = {"get_latest", "list_accepted_domain_tokens", "list_abandoned_domain_tokens"}
 """Methods that read within a transaction that may write, so that nothing changes meanwhile."""
 
 
-def steps_in(path: Path) -> Iterator[str]:
+def list_durable_steps(path: Path) -> Iterator[str]:
     """Return the step of each ``with mark_durable_write(DurableWriteKind.…)``."""
     text = path.read_text()
     for node in ast.walk(ast.parse(text)) if "mark_durable_write(" in text else ():
@@ -36,7 +36,7 @@ def steps_in(path: Path) -> Iterator[str]:
             yield step.attr
 
 
-def methods_that_write(path: Path, *, outside: bool) -> set[str]:
+def list_writing_methods(path: Path, *, outside: bool) -> set[str]:
     """Return the methods with a transaction that may write.
 
     With ``outside``, only those that do so outside of a step.
@@ -55,21 +55,21 @@ def methods_that_write(path: Path, *, outside: bool) -> set[str]:
 @pytest.mark.parametrize("path", REPOSITORIES, ids=lambda path: path.name)
 def test_every_write_of_the_repositories_is_a_step(path: Path) -> None:
     """Only methods that read may do without."""
-    assert methods_that_write(path, outside=True) <= READING
+    assert list_writing_methods(path, outside=True) <= READ_ONLY_METHODS
 
 
 def test_every_listed_reading_method_exists() -> None:
     """The list above has no outdated entries."""
-    assert set().union(*(methods_that_write(path, outside=False) for path in REPOSITORIES)) >= READING
+    assert set().union(*(list_writing_methods(path, outside=False) for path in REPOSITORIES)) >= READ_ONLY_METHODS
 
 
 def test_every_step_is_used_in_one_place() -> None:
     """So a step's name tells where a process stopped."""
-    taken = Counter(chain.from_iterable(map(steps_in, SOURCE.rglob("*.py"))))
+    taken = Counter(chain.from_iterable(map(list_durable_steps, SOURCE.rglob("*.py"))))
     assert taken == Counter(step.name for step in DurableWriteKind)
 
 
-def test_every_sync_of_a_running_role_is_a_step() -> None:
+def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
     """Roles write files only through ``HostDisk``. All other code that syncs files creates directories or backups."""
     syncing = {
         path.relative_to(SOURCE).as_posix()

@@ -31,7 +31,7 @@ def test_every_level_has_a_version_and_a_first_revision() -> None:
     ] == list(VERSION_BY_LEVEL)[1:]
 
 
-def test_a_module_writes_new_forms_only_once_it_is_told() -> None:
+def test_a_module_writes_new_formats_only_after_the_level_is_raised() -> None:
     """And goes on, whatever it is told later."""
     permitted = PermittedFormatLevel()
     with pytest.raises(NotReady):

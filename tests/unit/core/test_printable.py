@@ -9,7 +9,7 @@ from keystead.core.printable import escape_unprintable, escape_unprintable_json
 
 
 @given(st.text(st.characters(codec=None)))
-def test_nothing_controls_a_terminal(text: str) -> None:
+def test_output_contains_no_terminal_control_characters(text: str) -> None:
     shown = escape_unprintable(text)
     assert shown.isprintable()
     assert shown == text or not text.isprintable()
@@ -22,7 +22,7 @@ def test_json_keeps_its_meaning(text: str) -> None:
     assert line.decode().isprintable()
 
 
-def test_what_is_escaped() -> None:
+def test_only_unprintable_characters_are_escaped() -> None:
     """Also names of files that are not UTF-8, and characters beyond the first plane."""
     assert escape_unprintable("Zoë 钥匙 \x7f\x9b\n\u2066\u2028\udcff\U000e0001") == (
         r"Zoë 钥匙 \u007f\u009b\u000a\u2066\u2028\udcff\udb40\udc01"

@@ -35,7 +35,7 @@ class Regions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     port: int = 7600
 
 
-def written(tmp_path: Path, text: str) -> Path:
+def write_configuration_file(tmp_path: Path, text: str) -> Path:
     """Return the path of a file with the text."""
     path = tmp_path / "example.toml"
     path.write_text(text)
@@ -50,16 +50,16 @@ def written(tmp_path: Path, text: str) -> Path:
         Example(name='with "quotes", \\ and \n lines', ports=[], note="é"),
     ],
 )
-def test_what_is_dumped_is_loaded_again(tmp_path: Path, example: Example) -> None:
+def test_a_configuration_round_trips(tmp_path: Path, example: Example) -> None:
     """The written file reads back as the same configuration."""
-    assert load(written(tmp_path, dump(example)), Example) == example
+    assert load(write_configuration_file(tmp_path, dump(example)), Example) == example
 
 
-def test_tables_follow_and_defaults_are_left_out(tmp_path: Path) -> None:
+def test_tables_come_last_and_defaults_are_omitted(tmp_path: Path) -> None:
     """People read and edit these files."""
     example = Regions([Region("a", {"all": inf}), Region("b")], {"module-1": "unix:one", "a b": "unix:two"})
     text = dump(example)
-    assert load(written(tmp_path, text), Regions) == example
+    assert load(write_configuration_file(tmp_path, text), Regions) == example
     assert [line for line in text.splitlines() if line.startswith("[")] == ["[[regions]]", "[[regions]]", "[offers]"]
     assert "port" not in text
     assert dump(msgspec.structs.replace(example, port=1)).startswith("port = 1\n")
@@ -68,7 +68,7 @@ def test_tables_follow_and_defaults_are_left_out(tmp_path: Path) -> None:
 def test_every_character_can_be_dumped(tmp_path: Path) -> None:
     """TOML takes one fewer than JSON as it is."""
     example = Regions([Region("".join(map(chr, range(256))))], {})
-    assert load(written(tmp_path, dump(example)), Regions) == example
+    assert load(write_configuration_file(tmp_path, dump(example)), Regions) == example
 
 
 @pytest.mark.parametrize(
@@ -80,13 +80,13 @@ def test_every_character_can_be_dumped(tmp_path: Path) -> None:
         ("name = 'one\n", "is not TOML"),
     ],
 )
-def test_what_is_wrong_is_named(tmp_path: Path, text: str, told: str) -> None:
+def test_errors_name_the_invalid_setting(tmp_path: Path, text: str, told: str) -> None:
     """An unknown, missing or mistyped field is refused by name."""
     with pytest.raises(OperatorError, match=told):
-        load(written(tmp_path, text), Example)
+        load(write_configuration_file(tmp_path, text), Example)
 
 
-def test_a_file_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     """The error says how to name a file."""
     with pytest.raises(OperatorError, match="--config"):
         load(tmp_path / "none.toml", Example)

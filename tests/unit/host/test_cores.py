@@ -23,7 +23,7 @@ def sixteen_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: frozenset(range(16)))
 
 
-def test_without_a_quota_it_is_the_affinity(tmp_path: Path) -> None:
+def test_without_a_quota_the_core_count_follows_the_cpu_affinity(tmp_path: Path) -> None:
     """So it is without control groups, and in a group that has no quota."""
     assert count_usable_cores(tmp_path) == 16
     write(tmp_path, proc__self__cgroup="0::/service\n")
@@ -33,7 +33,7 @@ def test_without_a_quota_it_is_the_affinity(tmp_path: Path) -> None:
     assert count_usable_cores(tmp_path) == 16
 
 
-def test_the_smallest_quota_around_the_process_counts(tmp_path: Path) -> None:
+def test_the_smallest_quota_of_the_enclosing_cgroups_applies(tmp_path: Path) -> None:
     """That of a service may be larger than that of its slice. A part of a core is none, but there is at least one."""
     write(tmp_path, proc__self__cgroup="0::/slice/service\n")
     group = tmp_path / "sys/fs/cgroup/slice"
@@ -55,7 +55,7 @@ def test_a_container_sees_its_quota_at_the_root(tmp_path: Path) -> None:
         assert count_usable_cores(tmp_path) == expected
 
 
-def test_two_cores_have_one_of_each_service_and_more_have_more() -> None:
+def test_the_number_of_processes_scales_with_the_cores() -> None:
     """Modules are at least two, so that one can be restarted, and never more than changes of a domain bear."""
     found = {
         count: (

@@ -19,17 +19,17 @@ from keystead.host.data_directory import (
 from keystead.host.service_names import KEY_STORE_SERVICE, STORAGE_SERVICE, locate_operator_key
 from tests.simulators.simulated_host import SeededRandomness
 
-DECIDED = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
+INSTALLATION = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
 
 
-def prepared(tmp_path: Path) -> DataDirectory:
+def make_data_directory(tmp_path: Path) -> DataDirectory:
     """Return a new data directory."""
     directory = DataDirectory(tmp_path / "data")
     directory.prepare()
     return directory
 
 
-def test_a_name_that_is_no_text_is_refused(tmp_path: Path) -> None:
+def test_an_undecodable_directory_name_is_rejected(tmp_path: Path) -> None:
     """Configuration files could not name it. Nothing is created."""
     path = Path(os.fsdecode(os.fsencode(tmp_path) + b"/caf\xe9"))
     with pytest.raises(OperatorError, match="is not UTF-8"):
@@ -37,21 +37,21 @@ def test_a_name_that_is_no_text_is_refused(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-def test_it_is_for_this_user_alone(tmp_path: Path) -> None:
+def test_a_new_data_directory_is_private(tmp_path: Path) -> None:
     """Other users cannot list or enter the directory."""
-    assert prepared(tmp_path).path.stat().st_mode & 0o777 == 0o700
+    assert make_data_directory(tmp_path).path.stat().st_mode & 0o777 == 0o700
 
 
-def test_one_that_was_there_is_for_this_user_alone_from_then_on(tmp_path: Path) -> None:
+def test_an_existing_directory_is_made_private(tmp_path: Path) -> None:
     """Users who could write to it before could have replaced the service's files."""
     (tmp_path / "data").mkdir()
     (tmp_path / "data").chmod(0o777)
-    assert prepared(tmp_path).path.stat().st_mode & 0o777 == 0o700
+    assert make_data_directory(tmp_path).path.stat().st_mode & 0o777 == 0o700
 
 
-def test_one_of_another_user_is_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_of_another_user_is_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Root would follow links placed there, and leave files that the owner cannot read."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     directory.path.chmod(0o755)
     monkeypatch.setattr("os.geteuid", lambda: 12345)
     with pytest.raises(OperatorError, match="belongs to another user"):
@@ -59,7 +59,7 @@ def test_one_of_another_user_is_not_used(tmp_path: Path, monkeypatch: pytest.Mon
     assert directory.path.stat().st_mode & 0o777 == 0o755
 
 
-def test_one_of_something_else_is_left_as_it_is(tmp_path: Path) -> None:
+def test_preparing_leaves_an_unrelated_directory_unchanged(tmp_path: Path) -> None:
     """Naming a folder such as ``/tmp`` by mistake does not lock out its other users."""
     (tmp_path / "thesis.tex").write_text("")
     tmp_path.chmod(0o1777)
@@ -68,9 +68,9 @@ def test_one_of_something_else_is_left_as_it_is(tmp_path: Path) -> None:
     assert tmp_path.stat().st_mode & 0o7777 == 0o1777
 
 
-def test_one_holds_it_at_a_time(tmp_path: Path) -> None:
+def test_only_one_process_at_a_time_locks_the_data_directory(tmp_path: Path) -> None:
     """A second process is refused until the first releases the lock."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     held = directory.lock()
     with pytest.raises(OperatorError, match="in use by another keystead") as refused:
         directory.lock()
@@ -79,7 +79,7 @@ def test_one_holds_it_at_a_time(tmp_path: Path) -> None:
     os.close(directory.lock())
 
 
-def test_a_path_that_cannot_be_a_directory_is_told(tmp_path: Path) -> None:
+def test_a_path_that_cannot_be_a_directory_is_reported(tmp_path: Path) -> None:
     """The error names the file that is in the way."""
     (tmp_path / "data").write_text("")
     with pytest.raises(OperatorError, match="choose another directory"):
@@ -88,15 +88,15 @@ def test_a_path_that_cannot_be_a_directory_is_told(tmp_path: Path) -> None:
 
 def test_the_first_start_is_complete_once_recorded(tmp_path: Path) -> None:
     """The choices can be read after the first start, and not before."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     assert directory.read_installation() is None
-    directory.complete_initialization(DECIDED)
-    assert directory.read_installation() == DECIDED
+    directory.complete_initialization(INSTALLATION)
+    assert directory.read_installation() == INSTALLATION
 
 
-def test_what_an_interrupted_first_start_left_is_removed(tmp_path: Path) -> None:
+def test_leftovers_of_an_interrupted_first_start_are_removed(tmp_path: Path) -> None:
     """The remains of any number of interrupted first starts are removed; the lock stays."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     os.close(directory.lock())
     for _ in range(2):
         directory.begin_initialization()
@@ -105,13 +105,13 @@ def test_what_an_interrupted_first_start_left_is_removed(tmp_path: Path) -> None
             (directory.path / module).mkdir()
             (directory.path / module / "identity").write_text("")
         (directory.path / "repository.sqlite").write_text("")
-    directory.complete_initialization(DECIDED)
+    directory.complete_initialization(INSTALLATION)
     assert not (directory.path / "installation.toml.new").exists()
 
 
 def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> None:
     """This includes a key store service in each region, the storage service, and further regions."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     first, further = list_region_directories(("eu-central-1", "us-east-1"))
     for _ in range(2):
         for place in (first, further):
@@ -122,22 +122,22 @@ def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> No
                 load_or_create_operator_key(region.path / locate_operator_key(role), role, SeededRandomness(0, "key"))
 
 
-def test_a_region_with_keys_is_no_remainder_of_a_first_start(tmp_path: Path) -> None:
+def test_a_region_with_keys_is_not_treated_as_a_leftover_of_a_first_start(tmp_path: Path) -> None:
     """A region that was restored after an interrupted first start is kept."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     directory.begin_initialization()
     restored = DataDirectory(directory.path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory)
     restored.prepare()
-    restored.complete_initialization(DECIDED)
+    restored.complete_initialization(INSTALLATION)
     with pytest.raises(OperatorError, match="regions"):
         directory.begin_initialization()
-    assert restored.read_installation() == DECIDED
+    assert restored.read_installation() == INSTALLATION
 
 
 @pytest.mark.parametrize("stranger", ["thesis.tex", "run"])
-def test_a_directory_of_something_else_is_left_alone(tmp_path: Path, stranger: str) -> None:
+def test_cleanup_leaves_an_unrelated_directory_unchanged(tmp_path: Path, stranger: str) -> None:
     """Nothing is removed if the directory contains a file that no first start creates."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     (directory.path / stranger).mkdir()
     for _ in range(2):
         with pytest.raises(OperatorError, match=stranger):
@@ -145,9 +145,9 @@ def test_a_directory_of_something_else_is_left_alone(tmp_path: Path, stranger: s
     assert (directory.path / stranger).is_dir()
 
 
-def test_a_stranger_beside_an_interrupted_first_start_is_left_alone(tmp_path: Path) -> None:
+def test_an_unknown_file_beside_an_interrupted_first_start_is_left_alone(tmp_path: Path) -> None:
     """Neither the foreign file nor anything else is removed."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     directory.begin_initialization()
     (directory.path / "module-1").mkdir()
     (directory.path / "thesis.tex").write_text("")
@@ -158,10 +158,10 @@ def test_a_stranger_beside_an_interrupted_first_start_is_left_alone(tmp_path: Pa
 
 def test_keys_without_the_record_of_their_first_start_are_left_alone(tmp_path: Path) -> None:
     """If only the record of the first start is lost, the keys stay, and the error says what to restore."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     directory.begin_initialization()
     (directory.path / "repository.sqlite").write_text("keys")
-    directory.complete_initialization(DECIDED)
+    directory.complete_initialization(INSTALLATION)
     (directory.path / "installation.toml").unlink()
     with pytest.raises(OperatorError, match=r"restore installation\.toml"):
         directory.begin_initialization()
@@ -171,7 +171,7 @@ def test_keys_without_the_record_of_their_first_start_are_left_alone(tmp_path: P
 @pytest.mark.parametrize(
     ("account", "region"), [("12345678901", "us-east-1"), ("123456789012", "mars"), ("123456789012", "../escape")]
 )
-def test_accounts_and_regions_have_a_form(account: str, region: str) -> None:
+def test_malformed_accounts_and_regions_are_rejected(account: str, region: str) -> None:
     """Malformed accounts and regions are refused at the start."""
     with pytest.raises(OperatorError):
         check_account_and_regions(account, ("us-east-1", region))
@@ -187,9 +187,9 @@ def test_a_region_of_another_partition_is_refused(region: str) -> None:
         check_account_and_regions("123456789012", (region,))
 
 
-def test_further_regions_are_those_that_are_complete(tmp_path: Path) -> None:
+def test_only_fully_initialized_additional_regions_are_listed(tmp_path: Path) -> None:
     """A region with an interrupted first start is not listed."""
-    directory = prepared(tmp_path)
+    directory = make_data_directory(tmp_path)
     first, *others = list_region_directories(("eu-central-1", "us-east-1", "ap-south-1", "eu-west-1"))
     assert (first.directory, first.is_initial_region) == (Path(), True)
     for place in others:
@@ -197,7 +197,7 @@ def test_further_regions_are_those_that_are_complete(tmp_path: Path) -> None:
         region.prepare()
         region.begin_initialization()
         if place.region != "ap-south-1":
-            region.complete_initialization(DECIDED)
+            region.complete_initialization(INSTALLATION)
     assert directory.list_additional_regions() == ("eu-west-1", "us-east-1")
 
 
@@ -212,6 +212,6 @@ def test_a_region_is_served_from_the_directory_that_it_is_in(tmp_path: Path, mon
 
 def test_the_data_of_a_newer_version_is_refused(tmp_path: Path) -> None:
     """Its coordinator would not start, and the other roles would go on without it."""
-    DataDirectory(tmp_path).complete_initialization(replace(DECIDED, format_level=MAX_SUPPORTED_FORMAT_LEVEL + 1))
+    DataDirectory(tmp_path).complete_initialization(replace(INSTALLATION, format_level=MAX_SUPPORTED_FORMAT_LEVEL + 1))
     with pytest.raises(ForbiddenError, match="a newer version"):
         DataDirectory(tmp_path).read_installation()

@@ -19,10 +19,10 @@ from keystead.primitives.randomness import SystemRandomness
 from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
 
 BEN, ADA, ROOT = 1001, 1002, 0
-TRUSTED = TrustedOwners({ROOT, BEN}, {ROOT, BEN})
+TRUSTED_OWNERS = TrustedOwners({ROOT, BEN}, {ROOT, BEN})
 
 
-def strange(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Give a file or folder to another user; without root, change the user id that the process sees."""
     if os.geteuid() == ROOT:
         os.chown(path, ADA, ADA, follow_symlinks=False)
@@ -30,7 +30,7 @@ def strange(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(os, "geteuid", lambda: path.lstat().st_uid + 1)
 
 
-def folder_of(user: int, group: int, mode: int) -> os.stat_result:
+def make_directory_status(user: int, group: int, mode: int) -> os.stat_result:
     """Return the status of such a folder."""
     return os.stat_result((stat.S_IFDIR | mode, 1, 1, 1, user, group, 0, 0, 0, 0))
 
@@ -49,28 +49,30 @@ def folder_of(user: int, group: int, mode: int) -> os.stat_result:
         (BEN, ADA, 0o1770, ""),
     ],
 )
-def test_who_can_replace_what_is_in_a_folder(user: int, group: int, mode: int, objection: str) -> None:
+def test_a_directory_is_unsafe_if_untrusted_users_can_replace_its_entries(
+    user: int, group: int, mode: int, objection: str
+) -> None:
     """The owner can, and whoever may write to the folder, unless its sticky bit is set."""
-    assert TRUSTED.explain_why_unsafe(folder_of(user, group, mode)) == objection
+    assert TRUSTED_OWNERS.explain_why_unsafe(make_directory_status(user, group, mode)) == objection
 
 
-def test_a_folder_is_as_safe_as_those_above_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_is_only_as_safe_as_its_parents(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The owner of a parent folder could replace the whole path."""
     folder = tmp_path / "theirs" / "ours"
     folder.mkdir(parents=True)
     assert resolve_private_directory(folder) == folder.resolve()
-    strange(folder.parent, monkeypatch)
+    give_to_another_user(folder.parent, monkeypatch)
     with pytest.raises(ForbiddenError, match="belongs to another user"):
         resolve_private_directory(folder)
 
 
-def test_root_is_told_how_to_become_the_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_root_explains_how_to_become_the_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert format_runuser_prefix(tmp_path) == format_runuser_prefix(tmp_path / "missing") == ""
     monkeypatch.setattr("os.geteuid", lambda: tmp_path.stat().st_uid + 1)
     assert format_runuser_prefix(tmp_path) == f"runuser -u {tmp_path.owner()} -- "
 
 
-def test_a_link_is_judged_by_where_it_leads(tmp_path: Path) -> None:
+def test_a_symlink_is_checked_by_its_target(tmp_path: Path) -> None:
     """The target of the link counts."""
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
@@ -87,7 +89,7 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     theirs.mkdir()
     create_backup(data, backup, root_slots=False)
     (theirs / "copy").write_bytes(backup.read_bytes())
-    strange(theirs, monkeypatch)
+    give_to_another_user(theirs, monkeypatch)
     with pytest.raises(ForbiddenError, match="someone else could replace"):
         inspect_backup(theirs / "copy")
     with pytest.raises(ForbiddenError, match="someone else could replace"):
@@ -95,13 +97,13 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     assert [path.name for path in theirs.iterdir()] == ["copy"]
 
 
-def test_a_backup_can_be_written_to_another_users_folder(
+def test_a_backup_can_be_written_to_another_users_directory(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Who can neither read it nor see any part of it before it is complete, and is told that it can be replaced."""
     theirs, seen = tmp_path / "theirs", []
     theirs.mkdir()
-    strange(theirs, monkeypatch)
+    give_to_another_user(theirs, monkeypatch)
     monkeypatch.setattr(create, "gettempdir", lambda: str(tmp_path))
     monkeypatch.setattr(create, "unpack_archive", lambda *_: seen.extend(theirs.iterdir()))
     take_backup(data, theirs / "keystead.backup", root_slots=False, as_json=False)
@@ -111,7 +113,7 @@ def test_a_backup_can_be_written_to_another_users_folder(
     assert (found.st_uid, stat.S_IMODE(found.st_mode)) == (os.getuid(), 0o600)
 
 
-def test_no_backup_follows_a_link_in_another_users_folder(
+def test_no_backup_follows_a_symlink_in_another_users_directory(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It could lead to where root's files have an effect."""
@@ -119,7 +121,7 @@ def test_no_backup_follows_a_link_in_another_users_folder(
     theirs.mkdir()
     effective.mkdir()
     (theirs / "backups").symlink_to(effective)
-    strange(theirs, monkeypatch)
+    give_to_another_user(theirs, monkeypatch)
     with pytest.raises(ForbiddenError, match="is a symbolic link"):
         create_backup(data, theirs / "backups" / "keystead.backup", root_slots=False)
     (theirs / "keystead.backup").symlink_to(effective / "new")
@@ -132,7 +134,7 @@ def test_no_private_key_is_made_where_another_user_could_replace_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The domain would list another user's key as an operator."""
-    strange(tmp_path, monkeypatch)
+    give_to_another_user(tmp_path, monkeypatch)
     with pytest.raises(ForbiddenError, match="someone else could replace"):
         generate_key(tmp_path / "ada", "", as_json=False)
     assert not list(tmp_path.iterdir())
@@ -146,7 +148,7 @@ def test_a_backup_follows_no_link_of_another_user(data: Path, tmp_path: Path, mo
         place.symlink_to(tmp_path / "secret")
         assert read_regular_file(place) == b"of root"  # a link of one's own is good
         with monkeypatch.context() as patch:
-            strange(place, patch)
+            give_to_another_user(place, patch)
             patch.setattr(
                 create, "resolve_private_directory", Path.resolve
             )  # whose the backup's own folder is does not matter here
@@ -155,7 +157,9 @@ def test_a_backup_follows_no_link_of_another_user(data: Path, tmp_path: Path, mo
         place.unlink()
 
 
-def test_no_key_is_used_through_a_link_that_a_role_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_key_is_used_through_a_symlink_that_a_service_created(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Root would act as the operator whose key only root can read."""
     key = OperatorKey.generate(SystemRandomness(), "ada")
     (tmp_path / "ada").write_bytes(key.dump())
@@ -163,12 +167,12 @@ def test_no_key_is_used_through_a_link_that_a_role_made(tmp_path: Path, monkeypa
     placed.parent.mkdir(parents=True)
     placed.symlink_to(tmp_path / "ada")
     assert load_submitter_key(tmp_path / "data", None).public_key == key.public_key  # a link of one's own is good
-    strange(placed, monkeypatch)
+    give_to_another_user(placed, monkeypatch)
     with pytest.raises(ForbiddenError, match="link that another user made"):
         load_submitter_key(tmp_path / "data", None)
 
 
-def test_a_file_is_never_written_through_what_lies_there(tmp_path: Path) -> None:
+def test_a_write_never_reuses_an_existing_temporary_file_or_symlink(tmp_path: Path) -> None:
     """Another user could place a link or a readable file under the temporary name."""
     (tmp_path / "victim").write_bytes(b"precious")
     (tmp_path / "key.new").symlink_to(tmp_path / "victim")
@@ -181,13 +185,13 @@ def test_no_file_is_overwritten_through_a_link_of_another_user(tmp_path: Path, m
     """Secrets are overwritten before they are removed."""
     (tmp_path / "victim").write_bytes(b"precious")
     (tmp_path / "key").symlink_to(tmp_path / "victim")
-    strange(tmp_path / "key", monkeypatch)
+    give_to_another_user(tmp_path / "key", monkeypatch)
     with pytest.raises(ForbiddenError, match="link that another user made"):
         HostDisk(tmp_path).remove("key")
     assert (tmp_path / "victim").read_bytes() == b"precious"
 
 
-def test_who_reads_makes_no_folder(tmp_path: Path) -> None:
+def test_reading_creates_no_directory(tmp_path: Path) -> None:
     """A mistyped name does not create a folder."""
     assert HostDisk(tmp_path / "mistyped").read("genesis") is None
     assert not list(tmp_path.iterdir())
@@ -200,7 +204,7 @@ def test_a_file_beside_the_backup_is_left_alone(data: Path, tmp_path: Path) -> N
     assert (tmp_path / "keystead.backup.new").read_bytes() == b"of somebody"
 
 
-def test_a_folder_that_becomes_a_link_is_not_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_that_becomes_a_symlink_is_not_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A captured role could replace it between the listing and the reading."""
     theirs, secret = tmp_path / "module-1" / "notes", tmp_path / "secret"
     for folder, content in ((theirs, b"theirs"), (secret, b"of root")):

@@ -20,7 +20,7 @@ def test_loopback_needs_no_tls(host: str) -> None:
     require_tls_unless_loopback(host, tls=False)
 
 
-def test_a_taken_port_is_told() -> None:
+def test_a_port_in_use_is_reported() -> None:
     """The error names the port."""
     with bind_listener("127.0.0.1", 0) as first:
         port = first.getsockname()[1]
@@ -36,13 +36,13 @@ def test_a_port_that_a_killed_service_still_holds_is_waited_for(monkeypatch: pyt
         assert former.fileno() < 0
 
 
-def test_an_address_of_another_host_is_told() -> None:
+def test_an_address_of_another_host_is_reported() -> None:
     """The error names the address."""
     with pytest.raises(OperatorError, match="cannot listen"):
         bind_listener("192.0.2.1", 0)
 
 
-def test_all_addresses_are_those_of_ipv4_on_a_kernel_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_wildcard_address_falls_back_to_ipv4_on_a_kernel_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
     assert resolve_listen_address("::") == "::"
     monkeypatch.setattr("socket.has_ipv6", False)
     assert resolve_listen_address("::") == "0.0.0.0"  # noqa: S104

@@ -41,7 +41,7 @@ def test_the_error_has_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert re.search(command.format(folder=re.escape(str(tmp_path))), refused.value.next_step)
 
 
-def test_it_sends_no_statistics_and_gets_no_variables_of_the_user(
+def test_the_object_store_sends_no_telemetry_and_inherits_no_user_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By default it sends some after a while. Variables such as WEED_GRPC_CA would change its configuration."""
@@ -62,7 +62,9 @@ def test_options_that_an_older_build_does_not_know_are_left_out(
     assert "-s3.port.iceberg=0" in role.arguments
 
 
-def test_folders_of_an_older_version_become_synchronous(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directories_of_an_older_version_get_synchronous_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """If the temporary folder's file system cannot do that, there has to be a warning instead."""
     monkeypatch.chdir(tmp_path)
     names = OBJECT_STORE_DIRECTORY / "objects" / "names"
@@ -74,7 +76,7 @@ def test_folders_of_an_older_version_become_synchronous(tmp_path: Path, monkeypa
     assert is_synchronous(names) == is_synchronous(Path("reference")) == (not object_store.check_durability())
 
 
-def test_its_record_of_changes_does_not_grow_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_change_log_of_the_object_store_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By default nothing removes what it writes down for each change of an object."""
     monkeypatch.chdir(tmp_path)
     object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
@@ -82,7 +84,7 @@ def test_its_record_of_changes_does_not_grow_for_ever(tmp_path: Path, monkeypatc
     assert settings["master"]["maintenance"]["scripts"].startswith("fs.log.purge ")
 
 
-def test_it_carries_out_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_object_store_applies_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By default nothing does, but for objects that were stored at once under the simplest rule."""
     monkeypatch.chdir(tmp_path)
     ports = object_store.choose_ports(tmp_path)

@@ -8,7 +8,7 @@ import pytest
 from keystead.host.optional_packages import format_install_command
 from keystead.host.traces import check_tracing_packages_installed
 
-WANTED = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
+TRACING_ENVIRONMENT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 
 
 def test_a_hint_never_names_keystead_with_an_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -42,9 +42,9 @@ def test_a_hint_uses_the_installer_of_the_environment(tmp_path, monkeypatch, fil
     assert format_install_command("s3", "boto3") == f"{start} boto3"
 
 
-def test_traces_that_cannot_be_sent_are_told_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert check_tracing_packages_installed(WANTED) == ""
+def test_traces_that_cannot_be_sent_are_reported_at_startup(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert check_tracing_packages_installed(TRACING_ENVIRONMENT) == ""
     for name in ("opentelemetry.sdk", "opentelemetry"):
         monkeypatch.setitem(sys.modules, name, None)
-        assert "OpenTelemetry is not installed: run" in check_tracing_packages_installed(WANTED)
+        assert "OpenTelemetry is not installed: run" in check_tracing_packages_installed(TRACING_ENVIRONMENT)
         assert check_tracing_packages_installed({}) == ""

@@ -10,12 +10,12 @@ from keystead.errors import OperatorError
 from keystead.host.config.request_quotas import compute_rates, compute_shared_rate, parse_options
 
 
-def test_nothing_chosen_is_the_default() -> None:
+def test_default_rates_apply_without_options() -> None:
     """The documented rates apply."""
     assert compute_rates(parse_options([])) == REQUEST_QUOTAS
 
 
-def test_what_is_named_goes_before_all() -> None:
+def test_a_named_quota_overrides_the_rate_for_all() -> None:
     """The order of the options does not matter."""
     chosen = compute_rates(parse_options(["CreateKey=0.5", "all=inf"]))
     assert chosen == compute_rates(parse_options(["all=inf", "CreateKey=0.5"]))
@@ -32,7 +32,7 @@ def test_several_front_ends_share_the_rates() -> None:
     assert set(compute_rates({"all": inf}, 3).values()) == {inf}
 
 
-def test_a_shared_quota_has_the_same_rate_by_itself() -> None:
+def test_a_shared_quota_has_the_same_rate_when_computed_separately() -> None:
     """For a process that counts only one."""
     for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE_REQUESTS_QUOTA}=3"]):
         chosen = parse_options(options)
@@ -53,7 +53,7 @@ PROBLEMS = {
 
 
 @pytest.mark.parametrize(("option", "problem"), PROBLEMS.values(), ids=PROBLEMS.keys())
-def test_what_is_wrong_is_told(option: str, problem: str) -> None:
+def test_invalid_quota_options_are_reported(option: str, problem: str) -> None:
     """The error names the quota, and the page that lists them."""
     with pytest.raises(OperatorError, match=problem) as told:
         parse_options([option])

@@ -18,14 +18,14 @@ def test_without_a_roster_the_modules_are_those_of_the_first_start(tmp_path: Pat
 @pytest.mark.parametrize(
     "names", [["../other"], ["coordinator"], ["module-0"], ["module-1", "module-1"], ["module-1\n"]]
 )
-def test_a_roster_names_modules_alone(tmp_path: Path, names: list[str]) -> None:
+def test_a_roster_may_list_only_modules(tmp_path: Path, names: list[str]) -> None:
     """No other directory is mistaken for a module's."""
     write_module_list(tmp_path, names)
     with pytest.raises(OperatorError, match="an invalid or duplicate module name"):
         read_module_list(tmp_path)
 
 
-def test_a_name_that_left_a_directory_behind_is_not_given_again(tmp_path: Path) -> None:
+def test_the_name_of_a_leftover_module_directory_is_not_reused(tmp_path: Path) -> None:
     """A new module never gets the files of a former one."""
     (tmp_path / "module-7").mkdir()
     (tmp_path / "module-12.old").mkdir()

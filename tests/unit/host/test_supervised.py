@@ -21,9 +21,9 @@ from keystead.host.data_directory import RegionDirectory
 from keystead.host.plan import IdentityEndpoint, StartupPlan
 from keystead.host.service_names import HSM_CONFIG_FILE
 
-PLAIN = StartupPlan(data="", known_as="localhost", listener=3, regions=(), account_id="")
-WITH_EVERY_OPTION = replace(
-    PLAIN,
+MINIMAL_PLAN = StartupPlan(data="", known_as="localhost", listener=3, regions=(), account_id="")
+PLAN_WITH_EVERY_OPTION = replace(
+    MINIMAL_PLAN,
     known_as="keys.example",
     host="192.0.2.1",
     port=1,
@@ -41,7 +41,7 @@ WITH_EVERY_OPTION = replace(
     issuer_hosts=("issuer.example",),
     kmip=TlsServerSettings(port=6, listener=6),
 )
-ONLY_IN_PRODUCTION = {"strict", "name", "address"}
+PRODUCTION_ONLY_SETTINGS = {"strict", "name", "address"}
 
 
 def write_all(plan: StartupPlan, database: str | None = None) -> dict[str, Any]:
@@ -110,32 +110,34 @@ def edit_all(table: Any, untouched: set[tuple[type, str]]) -> Any:
 def test_the_tests_here_use_every_option() -> None:
     """Add a new setting to WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
     unused = {
-        name for name, value in HostSettings().to_settings_dict().items() if getattr(WITH_EVERY_OPTION, name) == value
+        name
+        for name, value in HostSettings().to_settings_dict().items()
+        if getattr(PLAN_WITH_EVERY_OPTION, name) == value
     }
-    assert unused == ONLY_IN_PRODUCTION
+    assert unused == PRODUCTION_ONLY_SETTINGS
 
 
 def test_every_field_that_up_does_not_set_survives_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    generated = write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead")
+    generated = write_all(PLAN_WITH_EVERY_OPTION, "postgresql://db.example/keystead")
     edited = {role: edit_all(found, find_fields_with_values(generated)) for role, found in generated.items()}
     assert edited["cryptography"].regions[0].standby_seconds == 0
     for role, configuration in edited.items():
         Path("run", f"{role}.toml").write_text(dump(configuration))
-    assert write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead") == edited
+    assert write_all(PLAN_WITH_EVERY_OPTION, "postgresql://db.example/keystead") == edited
 
 
 def test_no_option_outlasts_the_start_that_had_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    generated = write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead")
+    generated = write_all(PLAN_WITH_EVERY_OPTION, "postgresql://db.example/keystead")
     kept = {(kind, name) for kind, name in find_fields_with_values(generated) if name in find_editable_fields(kind)}
     assert kept == set(), "mark these fields as SetByUp"
-    restarted = write_all(PLAIN)
+    restarted = write_all(MINIMAL_PLAN)
     shutil.rmtree("run")
-    assert write_all(PLAIN).items() <= restarted.items()  # the files of disabled services stay, unused
+    assert write_all(MINIMAL_PLAN).items() <= restarted.items()  # the files of disabled services stay, unused
 
 
-def test_what_was_set_by_hand_stays(
+def test_manual_settings_are_preserved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Only in a file that cannot be read, it is lost, with a message: keys must be usable after a restart."""

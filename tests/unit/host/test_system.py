@@ -32,7 +32,7 @@ def test_a_file_is_replaced_and_removed(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def synced(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, bytes | list[str]]]:
+def recorded_syncs(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, bytes | list[str]]]:
     """Record each sync: the content of a file, or the names in a directory."""
     seen: list[tuple[str, bytes | list[str]]] = []
 
@@ -46,28 +46,28 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, bytes | list[str]
     return seen
 
 
-def test_content_and_name_are_synced_before_it_is_told(
-    tmp_path: Path, synced: list[tuple[str, bytes | list[str]]]
+def test_content_and_name_are_synced_before_a_write_returns(
+    tmp_path: Path, recorded_syncs: list[tuple[str, bytes | list[str]]]
 ) -> None:
     """The file is renamed only after its content is durable, and the new name is durable on return."""
     disk = HostDisk(tmp_path)
     disk.write("one", b"first")
-    assert synced == [("one.new", b"first"), (tmp_path.name, ["one"])]
+    assert recorded_syncs == [("one.new", b"first"), (tmp_path.name, ["one"])]
     disk.remove("one")
-    assert synced[2:] == [("one", bytes(5)), (tmp_path.name, [])]
+    assert recorded_syncs[2:] == [("one", bytes(5)), (tmp_path.name, [])]
 
 
-def test_a_large_file_is_synced_in_pieces_and_an_empty_one_once(tmp_path: Path, synced) -> None:
+def test_a_large_file_is_synced_in_pieces_and_an_empty_one_once(tmp_path: Path, recorded_syncs) -> None:
     """One sync of several megabytes would delay the sync of every audit record on the same disk."""
     disk, content = HostDisk(tmp_path), b"abc" * 200 * 1024
     disk.write("large", content)
     disk.write("empty", b"")
-    assert [data for name, data in synced if name == "large.new"] == [
+    assert [data for name, data in recorded_syncs if name == "large.new"] == [
         content[: 256 * 1024],
         content[: 512 * 1024],
         content,
     ]
-    assert ("empty.new", b"") in synced
+    assert ("empty.new", b"") in recorded_syncs
 
 
 def test_several_writers_do_not_disturb_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,7 +86,7 @@ def test_several_writers_do_not_disturb_each_other(tmp_path: Path, monkeypatch: 
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"one": b"from here"}
 
 
-def test_what_is_removed_is_overwritten_where_it_lies(tmp_path: Path) -> None:
+def test_a_removed_file_is_overwritten_in_place(tmp_path: Path) -> None:
     """Root secrets in such files cannot be recovered from the same blocks of the disk."""
     disk = HostDisk(tmp_path)
     disk.write("one", b"secret")
@@ -96,7 +96,7 @@ def test_what_is_removed_is_overwritten_where_it_lies(tmp_path: Path) -> None:
 
 
 @contextmanager
-def files_up_to(size: int) -> Iterator[None]:
+def limit_file_size(size: int) -> Iterator[None]:
     """Limit the size of files, as a full disk does."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
@@ -108,16 +108,16 @@ def files_up_to(size: int) -> Iterator[None]:
         signal.signal(signal.SIGXFSZ, ignored)
 
 
-def test_a_file_that_does_not_fit_leaves_the_one_before(tmp_path: Path) -> None:
+def test_a_write_to_a_full_disk_keeps_the_previous_file(tmp_path: Path) -> None:
     """The error says that nothing changed, and no partial file is left."""
     disk = HostDisk(tmp_path)
     disk.write("one", b"first")
-    with files_up_to(5), pytest.raises(FileUnchanged, match="File too large"):
+    with limit_file_size(5), pytest.raises(FileUnchanged, match="File too large"):
         disk.write("one", b"second")
     assert [(file.name, file.read_bytes()) for file in tmp_path.iterdir()] == [("one", b"first")]
 
 
-def test_files_are_for_this_user_alone(tmp_path: Path) -> None:
+def test_files_are_private(tmp_path: Path) -> None:
     """Neither the file nor its directory is readable for others."""
     disk = HostDisk(tmp_path / "made")
     disk.write("one", b"content")
@@ -126,7 +126,7 @@ def test_files_are_for_this_user_alone(tmp_path: Path) -> None:
     assert [entry.name for entry in (tmp_path / "made").iterdir()] == ["one"]
 
 
-def test_what_is_public_can_be_read_by_all(tmp_path: Path) -> None:
+def test_public_files_are_world_readable(tmp_path: Path) -> None:
     """The umask does not matter. Nobody else can write."""
     before = os.umask(0o077)
     try:
@@ -136,7 +136,7 @@ def test_what_is_public_can_be_read_by_all(tmp_path: Path) -> None:
     assert (tmp_path / "made" / "one").stat().st_mode & 0o777 == 0o644
 
 
-def test_a_directory_is_held_by_one_process(tmp_path: Path) -> None:
+def test_a_directory_is_locked_by_one_process(tmp_path: Path) -> None:
     """A second process is refused while the first one lives, whichever started the other."""
     program = (
         "import sys\nfrom pathlib import Path\nfrom keystead.host.system import HostDisk\n"
@@ -159,7 +159,7 @@ def test_the_clock_counts_milliseconds() -> None:
     assert HostClock().monotonic() <= HostClock().monotonic()
 
 
-def test_work_shows_in_what_a_process_demands() -> None:
+def test_cpu_demand_increases_while_a_process_works() -> None:
     """The test's time limit ends it otherwise."""
     before = read_cpu_run_and_wait_seconds()
     while read_cpu_run_and_wait_seconds() == before:
@@ -181,7 +181,7 @@ def test_a_log_grows_from_file_to_file(tmp_path: Path) -> None:
     assert (again.get_newest_file_number(), again.read(1), again.read(2)) == (2, b"one, two", b"three")
 
 
-def test_what_is_longer_than_the_room_is_appended(tmp_path: Path) -> None:
+def test_data_larger_than_the_preallocated_space_is_appended(tmp_path: Path) -> None:
     """Data of any size can be appended."""
     log = HostLog(tmp_path)
     log.start_file(1, b"")
@@ -192,13 +192,13 @@ def test_what_is_longer_than_the_room_is_appended(tmp_path: Path) -> None:
     assert log.read(1) == b"".join(pieces)
 
 
-def test_a_log_without_room_takes_nothing(tmp_path: Path) -> None:
+def test_a_log_on_a_full_disk_appends_nothing(tmp_path: Path) -> None:
     """After space is freed, a new file is started, without the data that did not fit."""
     log = HostLog(tmp_path)
     log.start_file(1, b"one")
     log.append(b", two")
     size = (tmp_path / "1.log").stat().st_size
-    with files_up_to(size):
+    with limit_file_size(size):
         with pytest.raises(NotWrittenDown, match="File too large"):
             log.append(bytes(size))
         with pytest.raises(NotWrittenDown):
@@ -209,7 +209,7 @@ def test_a_log_without_room_takes_nothing(tmp_path: Path) -> None:
     assert log.read(2) == b"three"
 
 
-def test_what_a_broken_disk_may_have_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_of_a_failed_sync_is_discarded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The result of a failed sync is unknown: it is not repeated, and the next file continues without that data."""
     log = HostLog(tmp_path)
     log.start_file(1, b"one")
@@ -227,7 +227,7 @@ def test_what_a_broken_disk_may_have_is_cut_off(tmp_path: Path, monkeypatch: pyt
     assert log.read(1) == b"one"
 
 
-def test_what_is_appended_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_appended_data_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The write itself is synchronous, so the data is durable on return."""
     log, write, flags = HostLog(tmp_path), os.pwrite, []
 
@@ -244,7 +244,7 @@ def test_what_is_appended_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert flags == [os.O_DSYNC, os.O_DSYNC]
 
 
-def test_nobody_keeps_a_reader_waiting_with_a_pipe(tmp_path: Path) -> None:
+def test_a_fifo_does_not_block_a_reader(tmp_path: Path) -> None:
     """The coordinator and the link can write into the domain's directory, which every role reads."""
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "folder").mkdir()
@@ -255,7 +255,7 @@ def test_nobody_keeps_a_reader_waiting_with_a_pipe(tmp_path: Path) -> None:
     assert len(list(Path("/proc/self/fd").iterdir())) == before
 
 
-def test_a_lock_that_was_refused_leaves_the_one_that_is_held(tmp_path: Path) -> None:
+def test_a_failed_lock_attempt_does_not_release_the_existing_lock(tmp_path: Path) -> None:
     """Two tasks of the authentication service try to lock one disk, and the second gives up."""
     disk = HostDisk(tmp_path)
     disk.lock()

@@ -13,7 +13,7 @@ from keystead.host import terminal
 pytestmark = pytest.mark.slow
 
 
-TELLING = """
+PRINTING_PROGRAM = """
 from keystead.host.terminal import try_print_lines, try_print_message
 try_print_lines('ready')
 try_print_message('a role ended')
@@ -21,23 +21,23 @@ raise SystemExit(7)
 """
 
 
-def test_nobody_has_to_read() -> None:
+def test_a_process_exits_normally_if_its_output_pipe_is_closed() -> None:
     """A process without readers of its output ends normally."""
     reading, writing = os.pipe()
     os.close(reading)
     try:
-        ended = subprocess.run([sys.executable, "-c", TELLING], stdout=writing, stderr=writing, check=False)
+        ended = subprocess.run([sys.executable, "-c", PRINTING_PROGRAM], stdout=writing, stderr=writing, check=False)
     finally:
         os.close(writing)
     assert ended.returncode == 7
 
 
-def test_who_reads_no_further_halts_nothing() -> None:
+def test_a_paused_terminal_does_not_block_the_process() -> None:
     """A terminal paused by Ctrl-S does not stop the process."""
     reading, terminal = os.openpty()
     try:
         termios.tcflow(terminal, termios.TCOOFF)
-        command = [sys.executable, "-c", TELLING]
+        command = [sys.executable, "-c", PRINTING_PROGRAM]
         ended = subprocess.run(command, stdout=terminal, stderr=terminal, timeout=60, check=False)
     finally:
         os.close(terminal)
@@ -45,7 +45,7 @@ def test_who_reads_no_further_halts_nothing() -> None:
     assert ended.returncode == 7
 
 
-def test_closed_files_are_not_replaced_by_others(tmp_path: Path) -> None:
+def test_descriptors_of_closed_standard_streams_are_not_reused_for_files(tmp_path: Path) -> None:
     """Messages never go into files that the process opened itself."""
     program = (
         "from keystead.host.terminal import try_print_lines, reopen_closed_standard_streams, try_print_message\n"
@@ -60,7 +60,7 @@ def test_closed_files_are_not_replaced_by_others(tmp_path: Path) -> None:
     assert [(tmp_path / name).read_bytes() for name in "ab"] == [b"", b""]
 
 
-def test_a_person_is_told_where_he_sees_it(
+def test_messages_go_to_the_terminal_or_else_to_standard_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """On the terminal, because AWS clients hide standard error; there, if there is no terminal."""

@@ -14,13 +14,13 @@ from keystead.host.listener import ReloadableCertificate
 from tests.certificates import create_localhost_certificate
 
 
-def pair(folder: Path) -> tuple[Path, Path]:
+def create_certificate_and_key(folder: Path) -> tuple[Path, Path]:
     """Create another certificate and its key."""
     folder.mkdir()
     return create_localhost_certificate(folder)
 
 
-def seen(server: ssl.SSLContext, name: str | None) -> str:
+def fetch_served_certificate(server: ssl.SSLContext, name: str | None) -> str:
     """Return the certificate that a client receives, with or without a server name."""
     trusting = ssl.create_default_context()
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
@@ -39,7 +39,7 @@ def seen(server: ssl.SSLContext, name: str | None) -> str:
 
 def test_all_received_data_is_read_before_more_is_awaited(tmp_path: Path) -> None:
     """Data may remain in a record that was partly read, or in later records. Only an empty read skips OpenSSL."""
-    files = pair(tmp_path / "pair")
+    files = create_certificate_and_key(tmp_path / "pair")
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = ssl.create_default_context(cafile=files[0]).wrap_bio(to_client, to_server, server_hostname="localhost")
     server = ReloadableCertificate(*map(str, files)).context.wrap_bio(to_server, to_client, server_side=True)
@@ -57,16 +57,16 @@ def test_all_received_data_is_read_before_more_is_awaited(tmp_path: Path) -> Non
     assert server.read() == b""
 
 
-def test_a_certificate_tells_when_it_expires(tmp_path: Path) -> None:
+def test_the_expiry_of_a_certificate_is_reported(tmp_path: Path) -> None:
     """Monitoring warns before that."""
-    files = pair(tmp_path / "new")
+    files = create_certificate_and_key(tmp_path / "new")
     begin = datetime(2020, 1, 1, tzinfo=UTC)
     assert ReloadableCertificate(*map(str, files)).read_expiry_time() == (begin + timedelta(days=36500)).timestamp()
 
 
 def test_a_renewed_certificate_is_served(tmp_path: Path) -> None:
     """The context stays the same. A mismatched or incomplete pair leaves the former one in use."""
-    old, new = pair(tmp_path / "old"), pair(tmp_path / "new")
+    old, new = create_certificate_and_key(tmp_path / "old"), create_certificate_and_key(tmp_path / "new")
     for found in old:
         (tmp_path / found.name).symlink_to(found)
     files = [tmp_path / found.name for found in old]
@@ -84,26 +84,26 @@ def test_a_renewed_certificate_is_served(tmp_path: Path) -> None:
     files[1].unlink()
     with pytest.raises(OperatorError, match="No such file"):
         certificate.refresh()
-    assert {seen(certificate.context, name) for name in ("localhost", None)} == {old[0].read_text()}
+    assert {fetch_served_certificate(certificate.context, name) for name in ("localhost", None)} == {old[0].read_text()}
     files[1].symlink_to(new[1])
     assert certificate.refresh()
     assert not certificate.refresh()
-    assert {seen(certificate.context, name) for name in ("localhost", None)} == {new[0].read_text()}
+    assert {fetch_served_certificate(certificate.context, name) for name in ("localhost", None)} == {new[0].read_text()}
 
 
 def test_a_certificate_that_was_written_over_is_served(tmp_path: Path) -> None:
     """Some tools copy the new pair over the old one."""
-    files = pair(tmp_path / "served")
+    files = create_certificate_and_key(tmp_path / "served")
     certificate = ReloadableCertificate(*map(str, files))
-    for new, file in zip(pair(tmp_path / "new"), files, strict=True):
+    for new, file in zip(create_certificate_and_key(tmp_path / "new"), files, strict=True):
         shutil.copyfile(new, file)
     assert certificate.refresh()
-    assert seen(certificate.context, "localhost") == files[0].read_text()
+    assert fetch_served_certificate(certificate.context, "localhost") == files[0].read_text()
 
 
-def test_a_key_with_a_passphrase_is_refused_without_asking(tmp_path: Path) -> None:
+def test_a_key_with_a_passphrase_is_rejected_without_a_prompt(tmp_path: Path) -> None:
     """The error says how to remove the passphrase."""
-    certificate, key = pair(tmp_path / "pair")
+    certificate, key = create_certificate_and_key(tmp_path / "pair")
     private = serialization.load_pem_private_key(key.read_bytes(), None)
     encryption = serialization.BestAvailableEncryption(b"secret")
     key.write_bytes(private.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption))

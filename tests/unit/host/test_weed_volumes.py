@@ -15,7 +15,7 @@ def make_record(record_id: int) -> bytes:
     return struct.pack(">IQi", 7, record_id, 5).ljust(40, b"x")
 
 
-INDEXED = SUPERBLOCK + make_record(1) + make_record(2)
+VOLUME_WITH_INDEXED_RECORDS = SUPERBLOCK + make_record(1) + make_record(2)
 
 
 def trim(folder: Path, volume: bytes, ids: tuple[int, ...] = (1, 2), offset_bytes: int = 5) -> bytes:
@@ -33,15 +33,18 @@ def trim(folder: Path, volume: bytes, ids: tuple[int, ...] = (1, 2), offset_byte
 def test_an_interrupted_record_is_removed(
     tmp_path: Path, offset_bytes: int, ids: tuple[int, ...], written_bytes: int
 ) -> None:
-    assert trim(tmp_path, INDEXED + make_record(3)[:written_bytes], ids, offset_bytes) == INDEXED
+    assert (
+        trim(tmp_path, VOLUME_WITH_INDEXED_RECORDS + make_record(3)[:written_bytes], ids, offset_bytes)
+        == VOLUME_WITH_INDEXED_RECORDS
+    )
 
 
 @pytest.mark.parametrize(
     "volume",
     [
-        INDEXED + make_record(3) + make_record(4),
-        INDEXED[:-1],
-        b"\x04" + INDEXED[1:] + make_record(3),
+        VOLUME_WITH_INDEXED_RECORDS + make_record(3) + make_record(4),
+        VOLUME_WITH_INDEXED_RECORDS[:-1],
+        b"\x04" + VOLUME_WITH_INDEXED_RECORDS[1:] + make_record(3),
         SUPERBLOCK + make_record(1) + make_record(9) + make_record(3),
     ],
     ids=["several records", "too short", "another format", "another index"],
@@ -52,4 +55,4 @@ def test_other_damage_is_left_for_the_operator(tmp_path: Path, volume: bytes) ->
 
 def test_a_volume_that_was_being_compacted_is_left_to_the_program(tmp_path: Path) -> None:
     (tmp_path / "bucket_1.cpc").touch()
-    assert trim(tmp_path, INDEXED + make_record(3)) == INDEXED + make_record(3)
+    assert trim(tmp_path, VOLUME_WITH_INDEXED_RECORDS + make_record(3)) == VOLUME_WITH_INDEXED_RECORDS + make_record(3)

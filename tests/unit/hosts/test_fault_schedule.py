@@ -6,10 +6,10 @@ from tests.hosts.random_faults.schedule import (
     BALANCER,
     ROLES,
     Fault,
-    Heal,
-    Inject,
+    HealStep,
+    InjectStep,
     Kind,
-    RequireService,
+    RequireServiceStep,
     find_required_endpoints,
     plan_rounds,
 )
@@ -28,7 +28,7 @@ def test_the_seed_decides_the_schedule() -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_schedule_has_every_kind_of_fault_and_overlaps(seed: int) -> None:
-    rounds = [[step.fault for step in steps if isinstance(step, Inject)] for steps in plan_rounds(seed, 50)]
+    rounds = [[step.fault for step in steps if isinstance(step, InjectStep)] for steps in plan_rounds(seed, 50)]
     assert sum(map(len, rounds)) == 50
     assert {fault.kind for faults in rounds for fault in faults} == set(Kind)
     assert rounds.count([ISOLATED_PRIMARY]) >= 5
@@ -40,12 +40,12 @@ def test_rounds_heal_their_faults_and_require_service_only_of_a_majority() -> No
         active: list[Fault] = []
         for step in steps:
             match step:
-                case Inject(fault):
+                case InjectStep(fault):
                     assert fault not in active
                     active.append(fault)
-                case Heal(fault):
+                case HealStep(fault):
                     active.remove(fault)
-                case RequireService(endpoints):
+                case RequireServiceStep(endpoints):
                     assert endpoints
                     assert endpoints == find_required_endpoints(active)
         assert not active

@@ -25,18 +25,20 @@ print(options._resolve_data_directory(context, Path("keystead-data")))
 
 
 @pytest.mark.slow
-def test_the_host_is_found_from_a_directory_that_the_user_may_not_search(tmp_path: Path, public_folder: Path) -> None:
+def test_the_host_is_found_from_a_directory_that_the_user_may_not_search(
+    tmp_path: Path, public_directory: Path
+) -> None:
     """As after ``runuser`` in root's home directory."""
-    (public_folder / "installation.toml").touch()
+    (public_directory / "installation.toml").touch()
     try:
-        printed = subprocess.check_output([sys.executable, "-c", PROGRAM, public_folder], cwd=tmp_path, text=True)
+        printed = subprocess.check_output([sys.executable, "-c", PROGRAM, public_directory], cwd=tmp_path, text=True)
     finally:
         tmp_path.chmod(0o700)
-    assert printed.strip() == os.fspath(public_folder)
+    assert printed.strip() == os.fspath(public_directory)
 
 
 @pytest.fixture
-def public_folder() -> Iterator[Path]:
+def public_directory() -> Iterator[Path]:
     with TemporaryDirectory() as name:
         Path(name).chmod(0o755)
         yield Path(name)

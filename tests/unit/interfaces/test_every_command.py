@@ -16,23 +16,25 @@ from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, Exit
 from keystead.transport.modules import module_client
 
 Path_ = tuple[str, ...]
-WITHOUT_JSON = {("up",), ("serve",), ("help",)}
+COMMANDS_WITHOUT_JSON = {("up",), ("serve",), ("help",)}
 """Commands that run until they are stopped, or print only text for people."""
-NOWHERE = ("--data", "nowhere")
-NO_PROFILE = ("--profile", "of-nobody")
+MISSING_DATA_OPTIONS = ("--data", "nowhere")
+MISSING_PROFILE_OPTIONS = ("--profile", "of-nobody")
 
 
-def walked(command: object, *path: str) -> Iterator[tuple[Path_, TyperCommand | TyperGroup]]:
+def walk_command_tree(command: object, *path: str) -> Iterator[tuple[Path_, TyperCommand | TyperGroup]]:
     """Yield every command and group with its path."""
     assert isinstance(command, TyperCommand | TyperGroup)
     yield path, command
     if isinstance(command, TyperGroup):
         for name, inner in command.commands.items():
-            yield from walked(inner, *path, name)
+            yield from walk_command_tree(inner, *path, name)
 
 
-EVERY: Mapping[Path_, TyperCommand | TyperGroup] = dict(walked(build_cli()))
-LEAVES = [path for path, command in EVERY.items() if not isinstance(command, TyperGroup)] + [("backup",)]
+COMMANDS_BY_PATH: Mapping[Path_, TyperCommand | TyperGroup] = dict(walk_command_tree(build_cli()))
+LEAF_COMMAND_PATHS = [path for path, command in COMMANDS_BY_PATH.items() if not isinstance(command, TyperGroup)] + [
+    ("backup",)
+]
 
 FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "up": (("--host", "192.0.2.1"), ExitStatus.REFUSED),
@@ -48,48 +50,48 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     ),
     "host add-service identity": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service kmip": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
-    "kmip add-client": (("nas", "--output", "nas", *NOWHERE), ExitStatus.NOT_FOUND),
-    "kmip renew": (("nas", "--certificate", "taken", *NOWHERE), ExitStatus.REFUSED),
-    "kmip revoke": (("nas", *NOWHERE), ExitStatus.USAGE),
-    "kmip list-clients": (NOWHERE, ExitStatus.NOT_FOUND),
-    "kmip create-key": (("ceph", "photos", "--bits", "100", *NO_PROFILE), ExitStatus.USAGE),
+    "kmip add-client": (("nas", "--output", "nas", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "kmip renew": (("nas", "--certificate", "taken", *MISSING_DATA_OPTIONS), ExitStatus.REFUSED),
+    "kmip revoke": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.USAGE),
+    "kmip list-clients": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "kmip create-key": (("ceph", "photos", "--bits", "100", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
     "host add-service events": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service fetcher": (("--issuer-host", "issuer.example", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service audit": (("--audit-archive", "/archive", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service keystores": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
-    "env": (NOWHERE, ExitStatus.NOT_FOUND),
+    "env": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "help": (("--", "--version"), ExitStatus.USAGE),
-    "console": (NO_PROFILE, ExitStatus.NOT_FOUND),
-    "encrypt": (("none", "--key", "payroll", "--output", "new", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "decrypt": (("taken", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key create": (("two words", *NO_PROFILE), ExitStatus.USAGE),
-    "key list": (NO_PROFILE, ExitStatus.NOT_FOUND),
-    "key show": (("payroll", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key rotate": (("payroll", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key disable": (("payroll", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key enable": (("payroll", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key allow": (("payroll", "shred", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key shred": (("payroll", *NO_PROFILE), ExitStatus.NOT_FOUND),
-    "key suspend": (("payroll", "--sealed-key", "taken", *NO_PROFILE), ExitStatus.REFUSED),
-    "key reinstate": (("payroll", *NO_PROFILE), ExitStatus.USAGE),
+    "console": (MISSING_PROFILE_OPTIONS, ExitStatus.NOT_FOUND),
+    "encrypt": (("none", "--key", "payroll", "--output", "new", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "decrypt": (("taken", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key create": (("two words", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
+    "key list": (MISSING_PROFILE_OPTIONS, ExitStatus.NOT_FOUND),
+    "key show": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key rotate": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key disable": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key enable": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key allow": (("payroll", "shred", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key shred": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
+    "key suspend": (("payroll", "--sealed-key", "taken", *MISSING_PROFILE_OPTIONS), ExitStatus.REFUSED),
+    "key reinstate": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
     "client-model": (("--directory", "taken"), ExitStatus.FAILED),
-    "signer": (("--register", "alice", *NOWHERE), ExitStatus.NOT_FOUND),
-    "status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "signer": (("--register", "alice", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "status": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "health": (("--config", "none.toml"), ExitStatus.NOT_FOUND),
     "identify": (("unix:nobody.sock",), ExitStatus.UNREACHABLE),
-    "restore": (("none.backup", *NOWHERE), ExitStatus.NOT_FOUND),
+    "restore": (("none.backup", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "objects check-store": (("--object-store", "http://127.0.0.1", "--credentials", "none"), ExitStatus.FAILED),
     "objects decrypt": (
         ("s3://documents/plans", "plans", "--object-store", "http://127.0.0.1", "--credentials", "none"),
         ExitStatus.FAILED,
     ),
     "objects rewrap": (("documents",), ExitStatus.USAGE),
-    "usage": (NOWHERE, ExitStatus.NOT_FOUND),
+    "usage": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "serve": (("module", "--config", "none.toml"), ExitStatus.FAILED),
-    "domain show": (NOWHERE, ExitStatus.NOT_FOUND),
-    "domain status": (NOWHERE, ExitStatus.NOT_FOUND),
-    "domain history": (NOWHERE, ExitStatus.NOT_FOUND),
-    "domain install": (("none.approved", *NOWHERE), ExitStatus.NOT_FOUND),
+    "domain show": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "domain status": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "domain history": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "domain install": (("none.approved", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "domain request add-domain-key": ((), ExitStatus.NOT_FOUND),
     "domain request retire-domain-key": (("00",), ExitStatus.NOT_FOUND),
     "domain request reinstate-domain-key": (("00",), ExitStatus.NOT_FOUND),
@@ -109,88 +111,88 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "domain request demand-attributes": (("modules", "place=frankfurt"), ExitStatus.NOT_FOUND),
     "domain request discard-damaged": (("11111111-1111-8111-8111-111111111111",), ExitStatus.NOT_FOUND),
     "domain request recover": (("module-1",), ExitStatus.NOT_FOUND),
-    "operator show": (("none.request", *NOWHERE), ExitStatus.NOT_FOUND),
+    "operator show": (("none.request", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "operator sign": (("none.request", "--key", "none"), ExitStatus.NOT_FOUND),
-    "operator gather": (("none.request", "none.sig", *NOWHERE), ExitStatus.NOT_FOUND),
+    "operator gather": (("none.request", "none.sig", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "operator keygen": (("taken",), ExitStatus.REFUSED),
     "login": (
         ("arn:aws:iam::111122223333:role/app", "--issuer", "nowhere", "--client-id", "cli", "--url", "nowhere"),
         ExitStatus.REFUSED,
     ),
-    "module add": (NOWHERE, ExitStatus.NOT_FOUND),
-    "module remove": (("module-1", *NOWHERE), ExitStatus.NOT_FOUND),
+    "module add": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "module remove": (("module-1", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "policy explain": (
         ("none.json", "--principal", "arn:aws:iam::111122223333:user/ada", "--action", "kms:Decrypt"),
         ExitStatus.NOT_FOUND,
     ),
-    "principal put": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal update": (("user/ada", "--tag", "team=red", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal key": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal session": (("role/app", "--name", "ada", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal end-sessions": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal revoke": (("AKIANOBODY", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal remove": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal put": (("user/ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal update": (("user/ada", "--tag", "team=red", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal key": (("user/ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal session": (("role/app", "--name", "ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal end-sessions": (("user/ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal revoke": (("AKIANOBODY", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal remove": (("user/ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "principal issuer put": (
-        ("issuer.example", "--keys", "none.json", "--audience", "a", *NOWHERE),
+        ("issuer.example", "--keys", "none.json", "--audience", "a", *MISSING_DATA_OPTIONS),
         ExitStatus.NOT_FOUND,
     ),
-    "principal issuer remove": (("issuer.example", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal issuer list": (NOWHERE, ExitStatus.NOT_FOUND),
-    "principal show": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
-    "principal list": (NOWHERE, ExitStatus.NOT_FOUND),
-    "principal check": (NOWHERE, ExitStatus.NOT_FOUND),
-    "principal replace-keys": (NOWHERE, ExitStatus.NOT_FOUND),
-    "principal reinstate": (("restored", *NOWHERE), ExitStatus.NOT_FOUND),
-    "shred receipt": (("00000000-0000-4000-8000-000000000000", *NOWHERE), ExitStatus.NOT_FOUND),
-    "shred verify": (("none.receipt", *NOWHERE), ExitStatus.NOT_FOUND),
-    "repository move": (("postgresql://localhost/keys", *NOWHERE), ExitStatus.NOT_FOUND),
-    "repository losses": (NOWHERE, ExitStatus.NOT_FOUND),
-    "repository recover": (NOWHERE, ExitStatus.NOT_FOUND),
-    "repository accept-loss": (("--yes", *NOWHERE), ExitStatus.NOT_FOUND),
-    "rotation status": (NOWHERE, ExitStatus.NOT_FOUND),
-    "rotation throttle": (("7", *NOWHERE), ExitStatus.NOT_FOUND),
-    "rotation begin": (NOWHERE, ExitStatus.NOT_FOUND),
-    "rotation pause": (NOWHERE, ExitStatus.NOT_FOUND),
-    "rotation resume": (NOWHERE, ExitStatus.NOT_FOUND),
-    "rotation abort": (NOWHERE, ExitStatus.NOT_FOUND),
-    "rotation waive-backup": (NOWHERE, ExitStatus.NOT_FOUND),
-    "upgrade status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "principal issuer remove": (("issuer.example", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal issuer list": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "principal show": (("user/ada", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "principal list": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "principal check": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "principal replace-keys": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "principal reinstate": (("restored", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "shred receipt": (("00000000-0000-4000-8000-000000000000", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "shred verify": (("none.receipt", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "repository move": (("postgresql://localhost/keys", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "repository losses": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "repository recover": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "repository accept-loss": (("--yes", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "rotation status": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "rotation throttle": (("7", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "rotation begin": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "rotation pause": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "rotation resume": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "rotation abort": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "rotation waive-backup": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "upgrade status": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "upgrade host": ((), ExitStatus.NOT_FOUND),
-    "upgrade finish": (NOWHERE, ExitStatus.NOT_FOUND),
-    "upgrade undo": (NOWHERE, ExitStatus.NOT_FOUND),
-    "recovery make": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
-    "recovery offer": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
-    "recovery attest": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
-    "recovery begin": (NOWHERE, ExitStatus.NOT_FOUND),
-    "recovery finish": (("none.approved", "medium", *NOWHERE), ExitStatus.NOT_FOUND),
-    "audit show": (NOWHERE, ExitStatus.NOT_FOUND),
+    "upgrade finish": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "upgrade undo": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "recovery make": (("medium", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "recovery offer": (("medium", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "recovery attest": (("medium", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "recovery begin": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "recovery finish": (("none.approved", "medium", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "audit show": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "audit verify": (("--trail", "nowhere"), ExitStatus.NOT_FOUND),
     "backup": ((), ExitStatus.USAGE),
-    "backup continuous": (("--off", *NOWHERE), ExitStatus.NOT_FOUND),
+    "backup continuous": (("--off", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup verify": (("none.backup",), ExitStatus.NOT_FOUND),
 }
 """One failing call of each command without a service, and its exit status."""
 
 
 @pytest.fixture(autouse=True)
-def empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def scratch_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Start in a directory with one file, whose name is taken; do not wait long for absent modules."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "taken").touch()
     monkeypatch.setattr(module_client, "CALL_TIMEOUT_SECONDS", 0.01)
 
 
-@pytest.mark.parametrize("path", EVERY, ids=" ".join)
+@pytest.mark.parametrize("path", COMMANDS_BY_PATH, ids=" ".join)
 def test_every_command_option_and_argument_is_explained(path: Path_) -> None:
     """Every command, option and argument has a help text."""
-    command = EVERY[path]
+    command = COMMANDS_BY_PATH[path]
     assert command.help
     for parameter in command.params:
         assert isinstance(parameter, TyperOption | TyperArgument)
         assert parameter.help, parameter.name
 
 
-@pytest.mark.parametrize("path", EVERY, ids=" ".join)
+@pytest.mark.parametrize("path", COMMANDS_BY_PATH, ids=" ".join)
 def test_every_command_has_help_by_its_short_name(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
     """``-h`` prints the same as ``--help``."""
     assert run_cli([*path, "-h"]) == 0
@@ -228,15 +230,15 @@ def test_the_version_command_prints_the_version(capsys: pytest.CaptureFixture[st
     assert json.loads(capsys.readouterr().out) == {"version": __version__}
 
 
-@pytest.mark.parametrize("path", LEAVES, ids=" ".join)
-def test_every_answer_can_be_had_as_json(path: Path_) -> None:
+@pytest.mark.parametrize("path", LEAF_COMMAND_PATHS, ids=" ".join)
+def test_every_command_with_a_result_offers_json_output(path: Path_) -> None:
     """The option belongs to the command, or to the group before it."""
-    commands = [EVERY[path[:length]] for length in range(1, len(path) + 1)]
+    commands = [COMMANDS_BY_PATH[path[:length]] for length in range(1, len(path) + 1)]
     has = any("--json" in parameter.opts for command in commands for parameter in command.params)
-    assert has is (path not in WITHOUT_JSON)
+    assert has is (path not in COMMANDS_WITHOUT_JSON)
 
 
-def test_what_another_user_keeps_to_himself_is_told(
+def test_an_unreadable_file_of_another_user_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The message names the file and says who can read it. The error is simulated, since root can read every file."""
@@ -254,7 +256,7 @@ def test_what_another_user_keeps_to_himself_is_told(
 
 def test_every_command_is_in_the_table_of_failures() -> None:
     """Only ``version`` cannot fail."""
-    assert sorted([*FAILURES, "version"]) == sorted(map(" ".join, LEAVES))
+    assert sorted([*FAILURES, "version"]) == sorted(map(" ".join, LEAF_COMMAND_PATHS))
 
 
 @pytest.mark.parametrize("command", FAILURES)
@@ -263,7 +265,7 @@ def test_every_error_ends_with_what_to_do_next(command: str, capsys: pytest.Capt
     arguments, ending = FAILURES[command]
     words = command.split()
     if words[:2] == ["domain", "request"]:
-        words[2:2] = NOWHERE
+        words[2:2] = MISSING_DATA_OPTIONS
     assert run_cli([*words, *arguments]) == ending
     printed = capsys.readouterr()
     assert printed.out == ""
@@ -275,14 +277,14 @@ def test_every_error_ends_with_what_to_do_next(command: str, capsys: pytest.Capt
         assert not sentence.endswith(".")
 
 
-@pytest.mark.parametrize("path", LEAVES, ids=" ".join)
-def test_an_option_that_is_not_there_is_a_wrong_usage(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("path", LEAF_COMMAND_PATHS, ids=" ".join)
+def test_an_unknown_option_is_a_usage_error(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
     """An unknown option is reported before anything is done."""
     assert run_cli([*path, "--no-such-option"]) == ExitStatus.USAGE
     assert "--no-such-option" in capsys.readouterr().err
 
 
-def test_one_table_says_how_commands_end() -> None:
+def test_every_exit_status_is_described_and_every_error_type_has_its_own() -> None:
     """Each exit status has a meaning, and each kind of error its own status."""
     assert set(EXIT_STATUS_DESCRIPTIONS) == set(ExitStatus)
     assert set(EXIT_STATUSES) == {OperatorError, *OperatorError.__subclasses__()}

@@ -21,7 +21,7 @@ from tests.unit.services.frontend.fakes import (
 BODY = json.dumps({"KeyId": KEY}).encode()
 
 
-def front_end(**rates: float) -> FrontEnd:
+def make_front_end(**rates: float) -> FrontEnd:
     """Return a front end with some rates."""
     return FrontEnd(rates={**REQUEST_QUOTAS, **rates})
 
@@ -31,7 +31,7 @@ async def describe(at: FrontEnd) -> ClientResponse:
     return await at.call("DescribeKey", BODY)
 
 
-def throttled(answer: ClientResponse) -> bool:
+def is_throttled(answer: ClientResponse) -> bool:
     """Whether an answer is the service's own to one request too many."""
     if answer.status == 200:
         return False
@@ -43,16 +43,16 @@ def throttled(answer: ClientResponse) -> bool:
     return True
 
 
-def test_one_too_many_is_throttled_and_reaches_no_module() -> None:
+def test_a_request_over_the_quota_is_throttled_and_reaches_no_module() -> None:
     """Within a second as many pass as the rate says; the next is refused, until time has passed."""
 
     async def script() -> None:
-        at = front_end(DescribeKey=2.0)
-        await at.with_key()
-        assert [throttled(await describe(at)) for _ in range(4)] == [False, False, True, True]
+        at = make_front_end(DescribeKey=2.0)
+        await at.store_key()
+        assert [is_throttled(await describe(at)) for _ in range(4)] == [False, False, True, True]
         assert len(at.modules.asked) == 2
         at.clock.time += 500
-        assert [throttled(await describe(at)) for _ in range(2)] == [False, True]
+        assert [is_throttled(await describe(at)) for _ in range(2)] == [False, True]
 
     asyncio.run(script())
 
@@ -61,8 +61,8 @@ def test_a_request_without_a_key_comes_with_the_default_key() -> None:
     """The proof names it, so the module finds the same one."""
 
     async def script() -> None:
-        at = front_end()
-        await at.with_key()
+        at = make_front_end()
+        await at.store_key()
         at.authentication.authenticated = AuthenticatedRequest(make_proof(default_key=KEY), b"voucher", ACCOUNT, REGION)
         headers = {"X-Amz-Target": "Keystead.Encrypt", "Content-Type": CONTENT_TYPE}
         assert (await at.call("", b'{"Plaintext": "eA=="}', headers=headers)).status == 200
@@ -73,54 +73,54 @@ def test_a_request_without_a_key_comes_with_the_default_key() -> None:
     asyncio.run(script())
 
 
-def test_quotas_are_apart() -> None:
+def test_quotas_are_independent() -> None:
     """Exceeding one quota does not affect the others."""
 
     async def script() -> None:
-        at = front_end(DescribeKey=1.0)
-        await at.with_key()
-        assert [throttled(await describe(at)) for _ in range(2)] == [False, True]
-        assert not throttled(await at.call("ListResourceTags", BODY))
+        at = make_front_end(DescribeKey=1.0)
+        await at.store_key()
+        assert [is_throttled(await describe(at)) for _ in range(2)] == [False, True]
+        assert not is_throttled(await at.call("ListResourceTags", BODY))
 
     asyncio.run(script())
 
 
-def test_accounts_and_regions_are_apart() -> None:
+def test_accounts_and_regions_have_separate_quotas() -> None:
     """Nobody is throttled for what another account, or his own in another region, asked."""
 
     async def script() -> None:
-        at = front_end(ListKeys=1.0)
+        at = make_front_end(ListKeys=1.0)
         for account, region in ((ACCOUNT, "eu-central-1"), (ACCOUNT, "eu-west-1"), ("999999999999", "eu-central-1")):
             at.authentication.authenticated = AuthenticatedRequest(
                 PROOF, b"voucher", AccountId(account), Region(region)
             )
-            assert [throttled(await at.call("ListKeys")) for _ in range(2)] == [False, True]
+            assert [is_throttled(await at.call("ListKeys")) for _ in range(2)] == [False, True]
 
     asyncio.run(script())
 
 
-def test_what_is_no_request_counts_nothing() -> None:
+def test_a_malformed_request_does_not_count_against_a_quota() -> None:
     """A malformed body is refused, and does not count against the quota."""
 
     async def script() -> None:
-        at = front_end(DescribeKey=1.0)
-        await at.with_key()
+        at = make_front_end(DescribeKey=1.0)
+        await at.store_key()
         for _ in range(3):
             assert json.loads((await at.call("DescribeKey", b"{")).body)["__type"] == "SerializationException"
-        assert not throttled(await describe(at))
+        assert not is_throttled(await describe(at))
 
     asyncio.run(script())
 
 
-def test_an_unauthentic_request_counts_nothing() -> None:
+def test_an_unauthenticated_request_does_not_count_against_a_quota() -> None:
     """Unauthenticated requests do not count against an account's quota."""
 
     async def script() -> None:
-        at = front_end(DescribeKey=1.0)
-        await at.with_key()
+        at = make_front_end(DescribeKey=1.0)
+        await at.store_key()
         at.authentication.error = ServiceError("InvalidSignatureException")
         assert (await describe(at)).status == 400
         at.authentication.error = None
-        assert not throttled(await describe(at))
+        assert not is_throttled(await describe(at))
 
     asyncio.run(script())

@@ -34,7 +34,7 @@ class BlockedCommits:
 def test_requests_for_unconfirmed_material_share_one_read_and_time_out():
     async def script():
         front_end = FrontEnd()
-        await front_end.with_key()
+        await front_end.store_key()
         commits, modules = BlockedCommits(front_end), front_end.modules
         modules.answer = lambda item: (
             fakes.make_success(item, b"{}")
@@ -60,7 +60,7 @@ def test_requests_for_unconfirmed_material_share_one_read_and_time_out():
 def test_a_retry_that_finds_its_change_is_acknowledged_only_once_the_change_is_durable(target, members):
     async def script():
         front_end = FrontEnd()
-        await front_end.with_key()
+        await front_end.store_key()
         alias = AliasChange(ACCOUNT, REGION, AliasName("alias/payroll"), KEY, None)
         await front_end.repository.apply(KeyTransaction((), (alias,)))
         commits = BlockedCommits(front_end)

@@ -53,7 +53,7 @@ class FakeKeyStores:
         return b"answer to " + order
 
 
-def needing(*orders: bytes) -> FakeModules:
+def make_modules_with_key_store_requests(*orders: bytes) -> FakeModules:
     """Return modules that need these orders carried out, one after the other, before they are done."""
     modules = FakeModules()
 
@@ -67,7 +67,7 @@ def needing(*orders: bytes) -> FakeModules:
     return modules
 
 
-def submitted(modules, key_stores):
+def submit_item(modules, key_stores):
     """Return the last outcome of an item."""
 
     async def whole():
@@ -77,32 +77,35 @@ def submitted(modules, key_stores):
     return asyncio.run(whole())
 
 
-def test_a_request_without_an_order_goes_straight_through() -> None:
+def test_a_request_that_needs_no_key_store_is_submitted_once() -> None:
     """One frame, no key store."""
-    modules, key_stores = needing(), FakeKeyStores()
-    outcome = submitted(modules, key_stores)
+    modules, key_stores = make_modules_with_key_store_requests(), FakeKeyStores()
+    outcome = submit_item(modules, key_stores)
     assert (outcome.body, modules.asked, key_stores.orders) == (b"{}", [ITEM], [])
 
 
-def test_the_same_item_comes_again_with_every_answer() -> None:
+def test_the_same_item_is_resubmitted_with_each_key_store_response() -> None:
     """Under the same proof and voucher."""
-    modules, key_stores = needing(b"first", b"second"), FakeKeyStores()
-    outcome = submitted(modules, key_stores)
+    modules, key_stores = make_modules_with_key_store_requests(b"first", b"second"), FakeKeyStores()
+    outcome = submit_item(modules, key_stores)
     assert (outcome.body, key_stores.orders) == (b"{}", [b"first", b"second"])
     answers = (b"answer to first", b"answer to second")
     assert modules.asked == [structs.replace(ITEM, key_store_responses=answers[:given]) for given in range(3)]
     assert modules.vouchers == [b"voucher"] * 3
 
 
-def test_a_module_that_never_has_enough_is_given_up() -> None:
+def test_the_number_of_key_store_requests_for_an_item_is_limited() -> None:
     """A lying one shall not keep a front end busy."""
-    modules, key_stores = needing(*[b"more"] * (MAX_KEY_STORE_CALLS_PER_REQUEST + 1)), FakeKeyStores()
+    modules, key_stores = (
+        make_modules_with_key_store_requests(*[b"more"] * (MAX_KEY_STORE_CALLS_PER_REQUEST + 1)),
+        FakeKeyStores(),
+    )
     with pytest.raises(PeerUnavailable):
-        submitted(modules, key_stores)
+        submit_item(modules, key_stores)
     assert len(key_stores.orders) == MAX_KEY_STORE_CALLS_PER_REQUEST
 
 
-def test_the_parts_of_a_batch_are_answered_as_one() -> None:
+def test_the_parts_of_a_batch_are_combined_into_one_response() -> None:
     """In order, however the module divides them; a key's last use is written between them."""
     items = [{"ErrorCode": str(number)} for number in range(5)]
 
@@ -126,7 +129,7 @@ def test_the_parts_of_a_batch_are_answered_as_one() -> None:
     run_with_front_end(script)
 
 
-def test_a_part_waits_for_a_module_without_the_parts_before_it() -> None:
+def test_retrying_a_part_of_a_batch_does_not_repeat_earlier_parts() -> None:
     """Otherwise the client would get their results twice, in place of those of other items."""
     codes = iter((BATCH_UNFINISHED_CODE, NOT_READY_ERROR_CODE, ""))
 
@@ -139,7 +142,7 @@ def test_a_part_waits_for_a_module_without_the_parts_before_it() -> None:
 
     async def story() -> None:
         at = FrontEnd()
-        await at.with_key()
+        await at.store_key()
         at.modules.answer = answer
         headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 2}).encode()
@@ -166,7 +169,7 @@ def test_an_error_ends_a_batch() -> None:
     run_with_front_end(script)
 
 
-def test_a_name_that_another_request_takes_first_is_used() -> None:
+def test_a_key_that_a_concurrent_request_created_under_the_name_is_used() -> None:
     """Many clients may move data to the same new key at once; one of them makes it."""
     name = AliasName("alias/new")
     other = KeyId("22222222-2222-4222-8222-222222222222")
@@ -195,7 +198,7 @@ def test_a_name_that_another_request_takes_first_is_used() -> None:
 
 
 @pytest.mark.parametrize("operation", ["ReKey", "ReKeyBatch"])
-def test_a_key_made_by_the_way_counts_as_a_created_one(operation: str) -> None:
+def test_an_implicitly_created_key_counts_against_the_create_key_quota(operation: str) -> None:
     """Otherwise an account could fill the repository faster than CreateKey allows."""
     blob = b64encode(CiphertextBlob(KEY, 1, bytes(16), bytes(80)).encode()).decode()
     made = count()
@@ -206,7 +209,7 @@ def test_a_key_made_by_the_way_counts_as_a_created_one(operation: str) -> None:
 
     async def story() -> None:
         at = FrontEnd(rates=dict.fromkeys(REQUEST_QUOTAS, inf) | {"CreateKey": 2.0})
-        await at.with_key()
+        await at.store_key()
         at.modules.answer = answer
 
         async def rekey(name: str) -> int:

@@ -26,7 +26,7 @@ from tests.unit.services.frontend.fakes import (
 IDS = [KeyId(f"{number}1111111-1111-4111-8111-111111111111") for number in range(2, 6)]
 
 
-class Pausing(WatchedRepository):
+class PausingRepository(WatchedRepository):
     """Lets something happen between reading and returning."""
 
     def __init__(self) -> None:
@@ -50,20 +50,20 @@ class Pausing(WatchedRepository):
             await self.meanwhile()
 
 
-async def stored() -> Pausing:
+async def make_repository() -> PausingRepository:
     """A repository of some keys."""
-    repository = Pausing()
+    repository = PausingRepository()
     await repository.allow_writes(DOMAIN_KEY, 1)
     await repository.apply(KeyTransaction(tuple(make_new_key(each) for each in (KEY, *IDS))))
     return repository
 
 
-def test_only_so_many_records_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest go first; so memory is bounded whatever is asked."""
     monkeypatch.setattr(records_cache, "MAX_CACHE_ENTRIES", 3)
 
     async def script() -> None:
-        cache = RecordsCache(await stored(), SettableClock(), CacheVersionTable(SystemRandomness()))
+        cache = RecordsCache(await make_repository(), SettableClock(), CacheVersionTable(SystemRandomness()))
         for key_id in (*IDS[:3], IDS[0], IDS[3]):
             await cache.read_record(key_id)
         kept = [cache.get_cached_record(key_id) is not None for key_id in IDS]
@@ -72,12 +72,12 @@ def test_only_so_many_records_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     asyncio.run(script())
 
 
-def test_what_is_too_old_makes_room() -> None:
+def test_expired_records_are_evicted() -> None:
     """Old records do not wait for newer ones to be pushed out."""
 
     async def script() -> None:
         clock = SettableClock()
-        cache = RecordsCache(await stored(), clock, CacheVersionTable(SystemRandomness()))
+        cache = RecordsCache(await make_repository(), clock, CacheVersionTable(SystemRandomness()))
         await cache.read_record(IDS[0])
         clock.time += 1_500
         assert cache.get_cached_record(IDS[0]) is None
@@ -88,11 +88,11 @@ def test_what_is_too_old_makes_room() -> None:
     asyncio.run(script())
 
 
-def test_what_was_read_before_a_change_is_not_kept_after_it() -> None:
+def test_a_record_read_before_a_change_is_not_cached_after_it() -> None:
     """A slow read that began before our own write must not hide it."""
 
     async def script() -> None:
-        repository = await stored()
+        repository = await make_repository()
         cache = RecordsCache(repository, SettableClock(), CacheVersionTable(SystemRandomness()))
         alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
         change = KeyTransaction(
@@ -113,11 +113,11 @@ def test_what_was_read_before_a_change_is_not_kept_after_it() -> None:
     asyncio.run(script())
 
 
-def test_what_another_front_end_has_changed_is_read_again() -> None:
+def test_a_record_changed_by_another_front_end_is_read_again() -> None:
     """At once, if it is on this host."""
 
     async def script() -> None:
-        repository, stamps = await stored(), CacheVersionTable(SystemRandomness())
+        repository, stamps = await make_repository(), CacheVersionTable(SystemRandomness())
         ours, theirs = (RecordsCache(repository, SettableClock(), stamps) for _ in range(2))
         alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
         await repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, alias.alias, KEY, None),)))

@@ -27,11 +27,11 @@ class FakeStandbys:
         return self.is_read
 
 
-async def with_standby() -> tuple[FrontEnd, FakeStandbys]:
+async def make_front_end_with_standby() -> tuple[FrontEnd, FakeStandbys]:
     """Return a front end whose modules record each use, and its standby, which has its key."""
     standbys = FakeStandbys()
     front_end = FrontEnd(standbys=standbys)
-    await front_end.with_key()
+    await front_end.store_key()
     await standbys.reader.allow_writes(DOMAIN_KEY, 1)
     await standbys.reader.apply(KeyTransaction((fakes.make_new_key(),)))
 
@@ -42,7 +42,7 @@ async def with_standby() -> tuple[FrontEnd, FakeStandbys]:
     return front_end, standbys
 
 
-def encrypting(key: str) -> tuple[str, bytes]:
+def make_encrypt_request(key: str) -> tuple[str, bytes]:
     """Return a request."""
     return "Encrypt", json.dumps({"KeyId": key, "Plaintext": "eA=="}).encode()
 
@@ -50,9 +50,9 @@ def encrypting(key: str) -> tuple[str, bytes]:
 @pytest.mark.parametrize(
     ("request_", "status"),
     [
-        (encrypting(KEY), 200),
-        (encrypting(OTHER_KEY), 500),
-        (encrypting("alias/new"), 500),
+        (make_encrypt_request(KEY), 200),
+        (make_encrypt_request(OTHER_KEY), 500),
+        (make_encrypt_request("alias/new"), 500),
         (("DisableKey", json.dumps({"KeyId": KEY}).encode()), 500),
     ],
 )
@@ -60,7 +60,7 @@ def test_only_keys_that_the_standby_has_are_used_and_none_is_changed(request_: t
     """That a key does not exist would be a final answer, and may be wrong."""
 
     async def script() -> None:
-        front_end, _ = await with_standby()
+        front_end, _ = await make_front_end_with_standby()
         front_end.repository.error = RepositoryUnavailable("gone")
         front_end.repository.before_write = asyncio.Event().wait
         began = asyncio.get_running_loop().time()
@@ -71,11 +71,11 @@ def test_only_keys_that_the_standby_has_are_used_and_none_is_changed(request_: t
     simulate(script)
 
 
-def test_the_primary_tells_that_a_key_does_not_exist() -> None:
+def test_only_the_primary_can_report_that_a_key_does_not_exist() -> None:
     async def script() -> None:
-        front_end, standbys = await with_standby()
+        front_end, standbys = await make_front_end_with_standby()
         standbys.is_read = False
-        assert b"NotFoundException" in (await front_end.call(*encrypting(OTHER_KEY))).body
+        assert b"NotFoundException" in (await front_end.call(*make_encrypt_request(OTHER_KEY))).body
 
     simulate(script)
 
@@ -85,7 +85,7 @@ def test_uses_do_not_wait_for_a_primary_that_cannot_commit() -> None:
     writes = []
 
     async def script() -> None:
-        front_end, standbys = await with_standby()
+        front_end, standbys = await make_front_end_with_standby()
         standbys.is_read = False
         commits = asyncio.Event()
 
@@ -95,11 +95,11 @@ def test_uses_do_not_wait_for_a_primary_that_cannot_commit() -> None:
 
         front_end.repository.before_write = stuck
         for _ in range(3):
-            assert (await front_end.call(*encrypting(KEY))).status == 200
+            assert (await front_end.call(*make_encrypt_request(KEY))).status == 200
         assert len(writes) == 1
         commits.set()
         await asyncio.sleep(1)
-        await front_end.call(*encrypting(KEY))
+        await front_end.call(*make_encrypt_request(KEY))
         assert len(writes) == 2
 
     simulate(script)

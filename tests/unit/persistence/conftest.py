@@ -52,7 +52,7 @@ def database(tmp_path: Path) -> Path:
 def server() -> Iterator[PostgresqlServer]:
     """A server with the newest schema in its template of databases."""
     with running_server() as server:
-        asyncio.run(upgrade(server.url("template1")))
+        asyncio.run(upgrade(server.format_url("template1")))
         yield server
 
 
@@ -62,7 +62,7 @@ def repository(request: pytest.FixtureRequest) -> str:
     if request.param == "sqlite":
         return str(request.getfixturevalue("database"))
     server: PostgresqlServer = request.getfixturevalue("server")
-    return server.url(server.new_database())
+    return server.format_url(server.create_database())
 
 
 KEY_QUOTA = 1000
@@ -92,4 +92,4 @@ def ports(request: pytest.FixtureRequest) -> Ports:
     if request.param == "sqlite":
         return make_ports(open_database(str(request.getfixturevalue("database"))))
     server: PostgresqlServer = request.getfixturevalue("server")
-    return make_ports(open_database(server.url(server.new_database())))
+    return make_ports(open_database(server.format_url(server.create_database())))

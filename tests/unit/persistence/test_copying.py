@@ -14,15 +14,15 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
 from tests.postgresql import PostgresqlServer
-from tests.unit.persistence.test_keys import OLD, new_key
+from tests.unit.persistence.test_keys import OLD, make_new_key_change
 
 
 @pytest.mark.slow
-def test_a_copy_is_written_from_its_beginning_to_its_end(
+def test_a_copy_is_written_sequentially(
     server: PostgresqlServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In whatever order the server has the keys. Otherwise SQLite reads and writes most pages many times."""
-    url, target = server.url(server.new_database()), tmp_path / "copy.sqlite"
+    url, target = server.format_url(server.create_database()), tmp_path / "copy.sqlite"
     ids = [KeyId(f"{number:08}-1111-8111-8111-111111111111") for number in range(9)]
     written: list[str] = []
 
@@ -36,10 +36,12 @@ def test_a_copy_is_written_from_its_beginning_to_its_end(
     async def copied() -> list[tuple[KeyId, bytes]]:
         async with open_database_context(url) as database:
             await SqlDomainKeyWriteControl(database).allow_writes(OLD, 1)
-            await SqlKeyWriter(database).apply(KeyTransaction(tuple([new_key(key) for key in reversed(ids)])))
+            await SqlKeyWriter(database).apply(
+                KeyTransaction(tuple([make_new_key_change(key) for key in reversed(ids)]))
+            )
         await copying.copy_to_sqlite(url, target)
         async with open_database_context(str(target)) as database:
             return await SqlKeyReader(database).list_sealed_metadata(KeyId(""), len(ids) + 1)
 
-    assert asyncio.run(copied()) == [(key, new_key(key).head) for key in ids]
+    assert asyncio.run(copied()) == [(key, make_new_key_change(key).head) for key in ids]
     assert written == ids

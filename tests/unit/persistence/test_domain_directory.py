@@ -10,7 +10,7 @@ from tests.simulators.modules import ModuleDomain, ModuleHost, publish
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
 
 
-def disk_of(domain: ModuleDomain) -> MemoryDisk:
+def make_disk_with_genesis(domain: ModuleDomain) -> MemoryDisk:
     """Return a disk with the domain's genesis."""
     disk = MemoryDisk(SeededRandomness(1, "public"))
     domain.publish(disk, 0)
@@ -19,8 +19,8 @@ def disk_of(domain: ModuleDomain) -> MemoryDisk:
 
 def test_the_state_follows_the_published_tokens() -> None:
     """Version 0 is known from the genesis, each later one once its token is there."""
-    domain = ModuleDomain().found()
-    disk = disk_of(domain)
+    domain = ModuleDomain().install_genesis()
+    disk = make_disk_with_genesis(domain)
     directory = DomainDirectory(disk, domain.state.domain_id)
     assert (directory.state.version, directory.token) == (0, None)
     for version in (1, 2):
@@ -50,17 +50,17 @@ def test_an_empty_directory_proves_nothing() -> None:
         DomainDirectory(MemoryDisk(SeededRandomness(1, "public")), DomainId(bytes(32)))
 
 
-def test_the_genesis_of_another_domain_is_not_believed() -> None:
+def test_the_genesis_of_another_domain_is_rejected() -> None:
     """A domain that the configuration does not pin is refused, even with valid signatures."""
-    domain = ModuleDomain().found()
+    domain = ModuleDomain().install_genesis()
     with pytest.raises(NotPinned):
-        DomainDirectory(disk_of(domain), DomainId(bytes(32)))
+        DomainDirectory(make_disk_with_genesis(domain), DomainId(bytes(32)))
 
 
 def test_a_token_of_another_domain_leaves_the_state_alone() -> None:
     """A token that does not follow is refused; what was known stays."""
-    domain, stranger = ModuleDomain(seed=1).found(), ModuleDomain(seed=2).found()
-    disk = disk_of(domain)
+    domain, stranger = ModuleDomain(seed=1).install_genesis(), ModuleDomain(seed=2).install_genesis()
+    disk = make_disk_with_genesis(domain)
     directory = DomainDirectory(disk, domain.state.domain_id)
     stranger.change(AddDomainKey())
     stranger.publish(disk, 1)
@@ -69,13 +69,13 @@ def test_a_token_of_another_domain_leaves_the_state_alone() -> None:
     assert directory.state.version == 0
 
 
-def test_what_a_quorum_approved_and_not_every_member_promised_is_not_followed() -> None:
+def test_an_approved_token_without_every_members_promise_is_not_followed() -> None:
     """An attacker who writes the files cannot add a member, for example to receive replication messages."""
-    domain = ModuleDomain().found()
+    domain = ModuleDomain().install_genesis()
     token = domain.propose(AddMember(ModuleHost("never-let-in", domain, 9).member))
-    promises = domain.promises(token)
+    promises = domain.collect_install_promises(token)
     for given in ((), promises[:1], promises[1:]):
-        disk = disk_of(domain)
+        disk = make_disk_with_genesis(domain)
         publish(disk, 1, token, given)
         with pytest.raises(PromiseMissing):
             DomainDirectory(disk, domain.state.domain_id)

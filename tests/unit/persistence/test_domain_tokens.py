@@ -43,7 +43,7 @@ def tokens(request: pytest.FixtureRequest) -> TokenRepository:
     if request.param == "sqlite":
         return ClosedTokenRepository(open_database(str(request.getfixturevalue("database"))))
     server: PostgresqlServer = request.getfixturevalue("server")
-    return ClosedTokenRepository(open_database(server.url(server.new_database())))
+    return ClosedTokenRepository(open_database(server.format_url(server.create_database())))
 
 
 def run(tokens: TokenRepository, scenario: Coroutine[Any, Any, None]) -> None:
@@ -59,7 +59,7 @@ def run(tokens: TokenRepository, scenario: Coroutine[Any, Any, None]) -> None:
     asyncio.run(_run())
 
 
-def submission(
+def make_submission(
     token_hash: bytes, version: int, predecessor: bytes, decision: SubmissionDecision = SubmissionDecision.ACCEPTED
 ) -> TokenSubmission:
     """Return a submission of a token with this hash."""
@@ -77,8 +77,8 @@ def test_accepted_tokens_are_returned_in_order_with_their_progress(tokens: Token
     """This includes submitter, time, stage, promises and installations."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(SECOND, 2, FIRST))
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(SECOND, 2, FIRST))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
         await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
         await tokens.mark_token_installed_on_member(FIRST, OTHER, 5)
@@ -104,9 +104,9 @@ def test_a_predecessor_has_only_one_accepted_successor(tokens: TokenRepository) 
     """The repository itself refuses a second one."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         with pytest.raises(ConflictError):
-            await tokens.save_submitted_domain_token(submission(RIVAL, 1, GENESIS))
+            await tokens.save_submitted_domain_token(make_submission(RIVAL, 1, GENESIS))
         assert [kept.token for kept in await tokens.list_accepted_domain_tokens()] == [b"token " + FIRST]
 
     run(tokens, scenario())
@@ -116,9 +116,9 @@ def test_a_rejected_token_can_be_accepted_later(tokens: TokenRepository) -> None
     """Rejected tokens are never returned as accepted."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS, SubmissionDecision.IN_FLIGHT))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS, SubmissionDecision.IN_FLIGHT))
         assert await tokens.list_accepted_domain_tokens() == []
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         assert len(await tokens.list_accepted_domain_tokens()) == 1
 
     run(tokens, scenario())
@@ -128,10 +128,10 @@ def test_an_accepted_token_stays_accepted(tokens: TokenRepository) -> None:
     """Recording it again changes neither its stage nor its submitter."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.INSTALLED)
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS, SubmissionDecision.NOT_GREATER))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS, SubmissionDecision.NOT_GREATER))
         (kept,) = await tokens.list_accepted_domain_tokens()
         assert kept.stage is TokenInstallationStage.INSTALLED
 
@@ -143,7 +143,7 @@ def test_another_process_reads_the_tokens(repository: str) -> None:
 
     async def scenario() -> None:
         async with open_database_context(repository) as database:
-            await SqlTokenRepository(database).save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+            await SqlTokenRepository(database).save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
             await SqlTokenRepository(database).save_promise_to_install_token(FIRST, ONE, b"promise")
         async with open_database_context(repository) as database:
             (stored,) = await SqlTokenRepository(database).list_accepted_domain_tokens()
@@ -156,7 +156,7 @@ def test_an_abandoned_token_can_be_replaced(tokens: TokenRepository) -> None:
     """Its releases are those for the last request, and its predecessor can get another successor."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         await tokens.save_request_to_abandon_token(FIRST, b"one request")
         await tokens.save_consent_to_abandon_token(FIRST, ONE, b"release")
         await tokens.save_request_to_abandon_token(FIRST, b"one request")
@@ -168,7 +168,7 @@ def test_an_abandoned_token_can_be_replaced(tokens: TokenRepository) -> None:
         await tokens.save_consent_to_abandon_token(FIRST, OTHER, b"release for another")
         await tokens.save_consent_to_abandon_token(FIRST, OTHER, b"again")
         await tokens.mark_abandoned(FIRST)
-        await tokens.save_submitted_domain_token(submission(RIVAL, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(RIVAL, 1, GENESIS))
         (buried,) = await tokens.list_abandoned_domain_tokens()
         assert (buried.token, buried.abandonment) == (b"token " + FIRST, b"another")
         assert dict(buried.releases) == {OTHER: b"release for another"}
@@ -181,7 +181,7 @@ def test_an_installed_token_stays_installed(tokens: TokenRepository) -> None:
     """A coordinator that lags behind another one cannot reset the stage."""
 
     async def scenario() -> None:
-        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
         await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.INSTALLED)
         await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.SPREADING)
         await tokens.save_request_to_abandon_token(FIRST, b"request")
@@ -191,7 +191,7 @@ def test_an_installed_token_stays_installed(tokens: TokenRepository) -> None:
     run(tokens, scenario())
 
 
-def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> None:
+def test_only_leftovers_of_the_same_first_start_are_removed(repository: str) -> None:
     """A database that has another domain, or keys, stays as it is."""
 
     async def script() -> None:
@@ -199,7 +199,7 @@ def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> No
             assert await is_database_unused(database, None)
             tokens = SqlTokenRepository(database)
             await SqlDomainKeyWriteControl(database).allow_writes(DomainKeyId(b"k" * 16), 1)
-            await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+            await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
             await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):
                 assert not await is_database_unused(database, founded)

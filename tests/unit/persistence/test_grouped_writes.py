@@ -37,22 +37,22 @@ class FakeDatabase:
         return asyncio.create_task(self.writes.write(work, row))
 
 
-async def until_begun(database: FakeDatabase, transactions: int) -> None:
+async def wait_for_transactions(database: FakeDatabase, transactions: int) -> None:
     """Return when so many transactions have begun."""
     while len(database.transactions) < transactions:  # noqa: ASYNC110 - the loop has nothing else to do
         await asyncio.sleep(0)
 
 
-def test_works_that_arrive_during_a_commit_share_the_next_one() -> None:
+def test_writes_that_arrive_during_a_commit_share_the_next_one() -> None:
     """Each gets its own result. Work on another row does not wait."""
 
     async def script() -> None:
         database = FakeDatabase()
         first = database.start("a")
-        await until_begun(database, 1)
+        await wait_for_transactions(database, 1)
         others = [database.start(name) for name in "bcd"]
         elsewhere = database.start("e", "another row")
-        await until_begun(database, 2)
+        await wait_for_transactions(database, 2)
         database.may_run.set()
         results = await asyncio.gather(first, *others, elsewhere)
         assert results == [f"{name} is done" for name in "abcde"]
@@ -61,7 +61,7 @@ def test_works_that_arrive_during_a_commit_share_the_next_one() -> None:
     asyncio.run(script())
 
 
-def test_a_work_that_fails_or_is_abandoned_harms_no_other() -> None:
+def test_a_failed_or_cancelled_write_does_not_affect_others() -> None:
     """The others run again without it."""
 
     async def script() -> None:

@@ -16,8 +16,17 @@ from keystead.persistence.journal_copy import JournalCopy
 from keystead.persistence.journal_replay import replay_change
 from keystead.services.coordinator.journal_keeper import JournalManager
 from tests.unit.persistence.conftest import make_ports
-from tests.unit.persistence.test_keys import KEY, NAME, NEW, OLD, OTHER, new_key, next_head, pointing
-from tests.unit.persistence.test_rewrapping import moved
+from tests.unit.persistence.test_keys import (
+    KEY,
+    NAME,
+    NEW,
+    OLD,
+    OTHER,
+    make_alias_change,
+    make_metadata_change,
+    make_new_key_change,
+)
+from tests.unit.persistence.test_rewrapping import make_rewrapped_key
 
 KEY_TABLES = ("keys", "living_keys", "key_tokens", "key_attachments", "aliases")
 
@@ -72,11 +81,11 @@ class Cluster:
         self.a, self.b = Host(self, "a"), Host(self, "b")
 
     async def create(self, key_id=KEY):
-        await self.ports.writer.apply(KeyTransaction((new_key(key_id),)))
+        await self.ports.writer.apply(KeyTransaction((make_new_key_change(key_id),)))
 
     async def change(self, head, key_id=KEY, *, revokes_access=False, **fields):
         stored = await self.ports.reader.get_record(key_id)
-        change = KeyTransaction((next_head(head, stored.head, key_id=key_id, **fields),))
+        change = KeyTransaction((make_metadata_change(head, stored.head, key_id=key_id, **fields),))
         await self.ports.writer.apply(change, revokes_access=revokes_access)
 
     async def snapshot(self, tables=copying.TABLES_IN_COPY_ORDER):
@@ -124,7 +133,7 @@ async def open_cluster(repository, folder):
 
 
 @pytest.fixture
-def run(repository, tmp_path):
+def cluster_runner(repository, tmp_path):
     """Run a script on a new cluster."""
 
     def run_script(script):
@@ -137,7 +146,7 @@ def run(repository, tmp_path):
     return run_script
 
 
-def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(run):
+def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         await cluster.a.restart()
@@ -150,16 +159,16 @@ def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(run):
         with pytest.raises(ChangesStopped):
             await cluster.change(b"enabled", OTHER)
         with pytest.raises(ChangesStopped):
-            await cluster.ports.writer.apply(KeyTransaction((), (pointing(NAME, OTHER, None),)))
+            await cluster.ports.writer.apply(KeyTransaction((), (make_alias_change(NAME, OTHER, None),)))
         with pytest.raises(ChangesStopped):
-            await cluster.ports.writer.remove(OTHER, new_key(OTHER).head)
+            await cluster.ports.writer.remove(OTHER, make_new_key_change(OTHER).head)
         await cluster.change(b"revoked", OTHER, revokes_access=True)
         assert (await cluster.ports.reader.get_record(OTHER)).head == b"revoked"
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(run):
+def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         drop = change_request.DropDomainKey(OLD, (), ())
@@ -168,10 +177,10 @@ def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(run):
                 await cluster.a.keeper.reject_domain_change_after_data_loss(change)
         await cluster.a.keeper.reject_domain_change_after_data_loss(change_request.RemoveHost((), (bytes(16),)))
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_loss_is_noticed_although_the_database_went_on_beyond_it(run):
+def test_a_loss_is_noticed_although_the_database_went_on_beyond_it(cluster_runner):
     async def script(cluster):
         await cluster.create()
         await cluster.create(OTHER)
@@ -190,10 +199,10 @@ def test_a_loss_is_noticed_although_the_database_went_on_beyond_it(run):
         assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
         assert (await cluster.ports.reader.get_record(OTHER)).head == b"later 2"
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_host_that_returns_after_the_recovery_raises_no_alarm(run):
+def test_a_host_that_returns_after_the_recovery_raises_no_alarm(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         await cluster.a.catch_up()
@@ -203,10 +212,10 @@ def test_a_host_that_returns_after_the_recovery_raises_no_alarm(run):
         assert "changes_lost" not in cluster.b.events
         assert await (await cluster.b.copy.open()).read_newest() == await cluster.journal.read_newest()
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_lost_entry_whose_changes_survived_raises_no_alarm(run):
+def test_a_lost_entry_whose_changes_survived_raises_no_alarm(cluster_runner):
     async def script(cluster):
         await cluster.create()
         before = await cluster.snapshot()
@@ -217,10 +226,10 @@ def test_a_lost_entry_whose_changes_survived_raises_no_alarm(run):
         assert cluster.a.events == cluster.b.events == []
         assert await (await cluster.a.copy.open()).read_newest() == await cluster.journal.read_newest()
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(run):
+def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         await cluster.a.catch_up()
@@ -228,17 +237,17 @@ def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(run):
         await cluster.catch_up()
         assert await cluster.count_lost() == 0
         assert cluster.b.events == ["journal_copy_superseded"]
-        assert (await cluster.ports.reader.get_record(KEY)).head == new_key().head
+        assert (await cluster.ports.reader.get_record(KEY)).head == make_new_key_change().head
 
         async with engine.open_database_context(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
             await lost_changes.compare_with_journal_copy(cluster.database, SqlJournal(kept), "file", any_epoch=True)
         assert await lost_changes.recover_changes(cluster.database) == 1
         assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_rollback_to_an_older_epoch_is_noticed(run):
+def test_a_rollback_to_an_older_epoch_is_noticed(cluster_runner):
     async def script(cluster):
         before = await cluster.snapshot()
         await cluster.journal.start_epoch(cluster.clock.now())
@@ -248,20 +257,20 @@ def test_a_rollback_to_an_older_epoch_is_noticed(run):
         await cluster.catch_up()
         assert await cluster.count_lost() == 1
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_the_evidence_of_a_removed_host_does_not_count(run):
+def test_the_evidence_of_a_removed_host_does_not_count(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         cluster.b.is_listed = False
         await cluster.b.catch_up()
         assert await cluster.count_lost() == 0
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_key_that_changed_after_the_rollback_stays_blocked(run):
+def test_a_key_that_changed_after_the_rollback_stays_blocked(cluster_runner):
     async def script(cluster):
         await cluster.lose_a_change()
         await cluster.change(b"changed before any host noticed")
@@ -270,10 +279,10 @@ def test_a_key_that_changed_after_the_rollback_stays_blocked(run):
         with pytest.raises(KeyRolledBack):
             await cluster.ports.reader.get_record(KEY)
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_recovered_key_is_not_usable_before_its_last_change_is_back(run, monkeypatch):
+def test_a_recovered_key_is_not_usable_before_its_last_change_is_back(cluster_runner, monkeypatch):
     async def fail_at_second_change(content, transaction):
         if b"disabled" in content:
             raise RepositoryUnavailable("the connection was lost")
@@ -295,10 +304,10 @@ def test_a_recovered_key_is_not_usable_before_its_last_change_is_back(run, monke
         assert await lost_changes.recover_changes(cluster.database) == 1
         assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_rollback_beyond_the_copy_is_reported_as_incomplete(run):
+def test_a_rollback_beyond_the_copy_is_reported_as_incomplete(cluster_runner):
     async def script(cluster):
         await cluster.create()
         await cluster.catch_up()
@@ -313,10 +322,10 @@ def test_a_rollback_beyond_the_copy_is_reported_as_incomplete(run):
         assert await lost_changes.recover_changes(cluster.database) == 1
         assert not (await lost_changes.summarize_losses(cluster.database)).is_complete
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_host_that_was_away_for_longer_than_the_retention_follows_again(run):
+def test_a_host_that_was_away_for_longer_than_the_retention_follows_again(cluster_runner):
     async def script(cluster):
         await cluster.create()
         await cluster.catch_up()
@@ -329,10 +338,10 @@ def test_a_host_that_was_away_for_longer_than_the_retention_follows_again(run):
         assert cluster.b.events == []
         assert await (await cluster.b.copy.open()).read_newest() == await cluster.journal.read_newest()
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_the_journal_is_pruned_to_its_size(run):
+def test_the_journal_is_pruned_to_its_size(cluster_runner):
     async def script(cluster):
         await cluster.create()
         for number in range(5):
@@ -341,27 +350,27 @@ def test_the_journal_is_pruned_to_its_size(run):
         assert await cluster.journal.prune(0, max_bytes=2500)
         assert await cluster.journal.read_oldest_position() == 3
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_a_failed_change_is_not_recorded(run):
+def test_a_failed_change_is_not_recorded(cluster_runner):
     async def script(cluster):
         with pytest.raises(ConflictError):
-            await cluster.ports.writer.apply(KeyTransaction((next_head(b"head", b"never stored"),)))
+            await cluster.ports.writer.apply(KeyTransaction((make_metadata_change(b"head", b"never stored"),)))
         await cluster.catch_up()
         assert await cluster.journal.read_newest() is None
 
-    run(script)
+    cluster_runner(script)
 
 
-def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(run):
+def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(cluster_runner):
     async def script(cluster):
         await cluster.database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
         await cluster.create()
         await cluster.catch_up()
         assert await cluster.snapshot(("journal", "journal_pending")) == {"journal": [], "journal_pending": []}
 
-    run(script)
+    cluster_runner(script)
 
 
 def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repository, tmp_path):
@@ -378,14 +387,14 @@ def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repo
     asyncio.run(main())
 
 
-def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(run):
+def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(cluster_runner):
     async def script(cluster):
         await cluster.create()
         await cluster.catch_up()
         before = await cluster.snapshot()
         await cluster.ports.fence.allow_writes(NEW, 2)
         (listed,) = await cluster.ports.resting.list_keys_under_domain_key(OLD, "", 10)
-        await cluster.ports.rewrap.rewrap(1, [moved(listed)], 0)
+        await cluster.ports.rewrap.rewrap(1, [make_rewrapped_key(listed)], 0)
         await cluster.change(b"disabled", domain_key=NEW)
         await cluster.catch_up()
         expected = await cluster.snapshot(KEY_TABLES)
@@ -394,11 +403,11 @@ def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(run):
         assert await lost_changes.recover_changes(cluster.database) == 2
         assert await cluster.snapshot(KEY_TABLES) == expected
 
-    run(script)
+    cluster_runner(script)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run, seed, monkeypatch):
+def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(cluster_runner, seed, monkeypatch):
     monkeypatch.setattr(journal, "MAX_BATCH_BYTES", 600)
     dice = random.Random(seed)
     keys = [f"key-{number}" for number in range(6)]
@@ -407,14 +416,16 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run
         for _ in range(15):
             key_id = dice.choice(keys)
             stored = await cluster.ports.reader.get_record(key_id)
-            holder = await cluster.ports.reader.resolve_alias(new_key().account, new_key().region, NAME)
+            holder = await cluster.ports.reader.resolve_alias(
+                make_new_key_change().account, make_new_key_change().region, NAME
+            )
             token = KeyTokenChange(dice.randint(1, 3), OLD, dice.randbytes(8))
             changed = (
-                new_key(key_id)
+                make_new_key_change(key_id)
                 if stored is None
-                else next_head(dice.randbytes(16), stored.head, key_id=key_id, tokens=(token,))
+                else make_metadata_change(dice.randbytes(16), stored.head, key_id=key_id, tokens=(token,))
             )
-            aliases = (pointing(NAME, None if holder else key_id, holder),) if dice.random() < 0.4 else ()
+            aliases = (make_alias_change(NAME, None if holder else key_id, holder),) if dice.random() < 0.4 else ()
             (outcome,) = await asyncio.gather(
                 cluster.ports.writer.apply(KeyTransaction((changed,), aliases)), return_exceptions=True
             )
@@ -444,4 +455,4 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run
         assert all(entry.hash == journal.hash_entry(entry) for entry in entries)
         assert [entry.previous for entry in entries] == [*(entry.hash for entry in entries[1:]), b""]
 
-    run(script)
+    cluster_runner(script)

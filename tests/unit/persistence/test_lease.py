@@ -10,19 +10,19 @@ from keystead.persistence.database import Transaction
 from keystead.persistence.engine import open_database
 from keystead.persistence.lease import LeaseGuardedDatabase
 
-ADD = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, 1)"
-COUNT = "SELECT count(*) FROM domain_keys"
+INSERT_DOMAIN_KEY_SQL = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, 1)"
+COUNT_DOMAIN_KEYS_SQL = "SELECT count(*) FROM domain_keys"
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """Look often, so that no test waits for seconds."""
     monkeypatch.setattr(lease, "RENEWAL_INTERVAL_SECONDS", 0.01)
 
 
 async def add(transaction: Transaction) -> None:
     """Write something."""
-    await transaction.execute(ADD, (b"key",))
+    await transaction.execute(INSERT_DOMAIN_KEY_SQL, (b"key",))
 
 
 def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
@@ -47,9 +47,9 @@ def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
             with pytest.raises(LeaseLost):
                 await first.write(add)
             await first.renew_until_lost()
-            assert (await first.fetch(COUNT))[0][0] == 0
+            assert (await first.fetch(COUNT_DOMAIN_KEYS_SQL))[0][0] == 0
             await second.write(add)
-            assert (await first.fetch(COUNT))[0][0] == 1
+            assert (await first.fetch(COUNT_DOMAIN_KEYS_SQL))[0][0] == 1
         finally:
             await first.close()
             await second.close()

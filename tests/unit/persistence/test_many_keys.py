@@ -25,9 +25,9 @@ ACCOUNTS = (AccountId("111122223333"), AccountId("444455556666"))
 """Each has every other key."""
 REGION = Region("eu-central-1")
 OLD, NEW = DomainKeyId(b"o" * 16), DomainKeyId(b"n" * 16)
-KEYS = 10_000
-PAGE = 10
-PLACES = ("", "c0000000", "f7000000")
+KEY_COUNT = 10_000
+PAGE_SIZE = 10
+PAGE_START_KEY_IDS = ("", "c0000000", "f7000000")
 """Where pages begin: at the first key, in the middle, and near the end."""
 ADDITIONS = (
     ("INSERT INTO aliases SELECT account, region, 'alias/' || key_id, key_id FROM keys", ()),
@@ -48,23 +48,32 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "read a key": (key_reader.SELECT_KEY_RECORD, lambda place: (place,) * 3),
     "find an alias": (key_reader.SELECT_ALIAS_TARGET, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
     "count keys": (key_reader.COUNT_KEYS_SQL, lambda _: ()),
-    "list keys": (key_reader.SELECT_KEYS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
-    "search keys": (key_reader.SELECT_ALIASES_AND_TAGS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
-    "list aliases": (key_reader.SELECT_ALIASES_PAGE, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}", PAGE)),
-    "list aliases after the last": (key_reader.SELECT_ALIASES_PAGE, lambda _: (ACCOUNTS[0], REGION, "alias/z", PAGE)),
+    "list keys": (key_reader.SELECT_KEYS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE_SIZE)),
+    "search keys": (key_reader.SELECT_ALIASES_AND_TAGS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE_SIZE)),
+    "list aliases": (key_reader.SELECT_ALIASES_PAGE, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}", PAGE_SIZE)),
+    "list aliases after the last": (
+        key_reader.SELECT_ALIASES_PAGE,
+        lambda _: (ACCOUNTS[0], REGION, "alias/z", PAGE_SIZE),
+    ),
     "list KMIP objects": (
         key_reader.SELECT_KMIP_OBJECTS_PAGE,
-        lambda place: (ACCOUNTS[0], REGION, f"kmip/nas/object/{place}", "kmip/nas/object/~", PAGE),
+        lambda place: (ACCOUNTS[0], REGION, f"kmip/nas/object/{place}", "kmip/nas/object/~", PAGE_SIZE),
     ),
-    "list retirable grants": (key_reader.SELECT_RETIRABLE_GRANTS_PAGE, lambda place: (REGION, "somebody", place, PAGE)),
-    "sweep": (key_reader.SELECT_METADATA_PAGE, lambda place: (place, PAGE)),
-    "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE)),
-    "list keys to rewrap": (rewrapping.SELECT_KEYS_PAGE, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
+    "list retirable grants": (
+        key_reader.SELECT_RETIRABLE_GRANTS_PAGE,
+        lambda place: (REGION, "somebody", place, PAGE_SIZE),
+    ),
+    "sweep": (key_reader.SELECT_METADATA_PAGE, lambda place: (place, PAGE_SIZE)),
+    "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE_SIZE)),
+    "list keys to rewrap": (
+        rewrapping.SELECT_KEYS_PAGE,
+        lambda place: (OLD, place, PAGE_SIZE, OLD, place, PAGE_SIZE, PAGE_SIZE),
+    ),
     "count keys to rewrap": (
         rewrapping.COUNT_KEYS_TO_REWRAP_SQL,
-        lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE),
+        lambda place: (OLD, place, PAGE_SIZE, OLD, place, PAGE_SIZE, PAGE_SIZE),
     ),
-    "count keys left behind": (rewrapping.COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda place: (OLD, place, PAGE)),
+    "count keys left behind": (rewrapping.COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda place: (OLD, place, PAGE_SIZE)),
     "store rewrapped metadata": (
         rewrapping.build_metadata_update_sql(2),
         lambda place: (b"head", bytes(32), NEW, place, ACCOUNTS[0], REGION, bytes(32)) * 2,
@@ -81,7 +90,7 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
         key_writer.INSERT_KEY_SQL,
         lambda place: (f"{place}-new", ACCOUNTS[0], REGION, b"head", bytes(32), NEW, 0),
     ),
-    "count a new key": (key_writer.INCREMENT_KEY_COUNT_SQL, lambda _: (ACCOUNTS[0], REGION, 2 * KEYS)),
+    "count a new key": (key_writer.INCREMENT_KEY_COUNT_SQL, lambda _: (ACCOUNTS[0], REGION, 2 * KEY_COUNT)),
     "change a key": (
         key_writer.UPDATE_KEY_METADATA_SQL,
         lambda place: (b"head", bytes(32), NEW, 0, place, ACCOUNTS[0], REGION, bytes(32)),
@@ -100,9 +109,9 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
         asyncio.run(upgrade(name))
     else:
         server: PostgresqlServer = request.getfixturevalue("server")
-        name = server.url(server.new_database())
+        name = server.format_url(server.create_database())
     asyncio.run(_add_originals(name))
-    seed(name, KEYS)
+    seed(name, KEY_COUNT)
     asyncio.run(_add_more(name))
     if is_postgresql_url(name):
         asyncio.run(_analyze(name))
@@ -137,10 +146,10 @@ async def _analyze(url: str) -> None:
     await connection.close()
 
 
-def rows_read(repository: str, statement: str, values: Values) -> int:
+def measure_statement_cost(repository: str, statement: str, values: Values) -> int:
     """Run a statement, undo it, and return how many rows it passed; on SQLite, how many instructions it took."""
     if is_postgresql_url(repository):
-        return asyncio.run(_rows(repository, statement, values))
+        return asyncio.run(_count_postgresql_rows(repository, statement, values))
     steps = 0
 
     def count() -> int:
@@ -155,25 +164,28 @@ def rows_read(repository: str, statement: str, values: Values) -> int:
     return steps
 
 
-async def _rows(url: str, statement: str, values: Values) -> int:
+async def _count_postgresql_rows(url: str, statement: str, values: Values) -> int:
     connection = await connect(url)
     try:
         await connection.execute("BEGIN")
         explained = f"EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) {translate_statement(statement)}"
         (plan,) = json.loads(await connection.fetchval(explained, *values))
-        return _rows_of(plan["Plan"])
+        return _count_plan_rows(plan["Plan"])
     finally:
         await connection.close()
 
 
-def _rows_of(node: dict[str, Any]) -> int:
+def _count_plan_rows(node: dict[str, Any]) -> int:
     """Return how many rows a step of a plan returned or removed, with all steps that it needs."""
     rows = sum(value for name, value in node.items() if name == "Actual Rows" or name.startswith("Rows Removed"))
-    return rows * node["Actual Loops"] + sum(map(_rows_of, node.get("Plans", ())))
+    return rows * node["Actual Loops"] + sum(map(_count_plan_rows, node.get("Plans", ())))
 
 
 @pytest.mark.parametrize("name", STATEMENTS)
-def test_a_statement_passes_only_the_rows_that_it_needs(repository: str, name: str) -> None:
+def test_a_statement_scans_only_the_rows_that_it_needs(repository: str, name: str) -> None:
     """A plan that scans or sorts a table or an index, or skips earlier pages, would pass each key at least once."""
     statement, values = STATEMENTS[name]
-    assert max(rows_read(repository, statement, values(place)) for place in PLACES) < KEYS / 4
+    assert (
+        max(measure_statement_cost(repository, statement, values(place)) for place in PAGE_START_KEY_IDS)
+        < KEY_COUNT / 4
+    )

@@ -20,11 +20,11 @@ from keystead.persistence.sqlite import (
 )
 from tools.render_migrations import MIGRATIONS, SCRIPTS_BY_DIRECTORY, render_upgrades
 
-STORED = {path.stem: path.read_text() for path in (MIGRATIONS / "sqlite").iterdir()}
+STORED_SCRIPTS = {path.stem: path.read_text() for path in (MIGRATIONS / "sqlite").iterdir()}
 
 
 @pytest.mark.parametrize("folder", SCRIPTS_BY_DIRECTORY)
-def test_the_stored_sql_is_what_the_revisions_render_to(folder: str) -> None:
+def test_the_stored_sql_matches_the_rendered_revisions(folder: str) -> None:
     """After a change of a revision, run ``python tools/render_migrations.py``."""
     assert SCRIPTS_BY_DIRECTORY[folder] == {path.stem: path.read_text() for path in (MIGRATIONS / folder).iterdir()}
 
@@ -45,7 +45,7 @@ def test_postgresql_orders_text_by_its_bytes() -> None:
     assert len(re.findall(r" TEXT ", script)) == len(re.findall(r' TEXT COLLATE "C" ', script)) > 0
 
 
-def test_the_ids_of_revisions_stand_in_the_order_of_the_chain() -> None:
+def test_revision_ids_sort_in_the_order_of_the_chain() -> None:
     """The runner sorts by name, so names must follow descent."""
     ids = list(render_upgrades("sqlite"))
     assert ids == sorted(ids)
@@ -59,11 +59,13 @@ def test_an_upgrade_makes_a_database_and_then_changes_nothing(tmp_path: Path) ->
     schema = connect_to_read(path).execute("SELECT sql FROM sqlite_master ORDER BY name").fetchall()
     upgrade(path)
     assert connect_to_read(path).execute("SELECT sql FROM sqlite_master ORDER BY name").fetchall() == schema
-    assert connect_to_read(path).execute("SELECT version_num FROM alembic_version").fetchall() == [(max(STORED),)]
+    assert connect_to_read(path).execute("SELECT version_num FROM alembic_version").fetchall() == [
+        (max(STORED_SCRIPTS),)
+    ]
 
 
-def _chain(folder: Path, **scripts: str) -> None:
-    _write(folder, STORED | scripts)
+def _write_extended_migrations(folder: Path, **scripts: str) -> None:
+    _write(folder, STORED_SCRIPTS | scripts)
 
 
 def _write(folder: Path, scripts: dict[str, str]) -> None:
@@ -72,7 +74,7 @@ def _write(folder: Path, scripts: dict[str, str]) -> None:
         (folder / "sqlite" / f"{name}.sql").write_text(script)
 
 
-NEXT = "CREATE TABLE more (id INTEGER);\nUPDATE alembic_version SET version_num = '9999';\n"
+NEXT_REVISION_SQL = "CREATE TABLE more (id INTEGER);\nUPDATE alembic_version SET version_num = '9999';\n"
 
 
 def test_a_populated_database_keeps_its_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +83,7 @@ def test_a_populated_database_keeps_its_rows(tmp_path: Path, monkeypatch: pytest
     upgrade(path)
     user = connect_to_write(path)
     user.execute("INSERT INTO domain_keys VALUES (zeroblob(16), 1, 1)")
-    _chain(tmp_path, **{"9999": NEXT})
+    _write_extended_migrations(tmp_path, **{"9999": NEXT_REVISION_SQL})
     monkeypatch.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
     upgrade(path)
     upgrade(path)
@@ -93,7 +95,7 @@ def test_attachments_are_kept_outside_of_the_index(tmp_path: Path, monkeypatch: 
     """Those of older databases too: else SQLite reads long ones of others on its way to a key."""
     path = tmp_path / "repository.sqlite"
     with monkeypatch.context() as before:
-        _write(tmp_path, {name: script for name, script in STORED.items() if name < "0006"})
+        _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name < "0006"})
         before.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
         upgrade(path)
     user = connect_to_write(path)
@@ -111,7 +113,7 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
 ) -> None:
     """Version 0.1.0 knows the revisions up to 0006, and reads one row of ``alembic_version``."""
     path = tmp_path / "repository.sqlite"
-    _write(tmp_path, {name: script for name, script in STORED.items() if name <= "0006"})
+    _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name <= "0006"})
 
     def start_earlier_version() -> str:
         with monkeypatch.context() as before:
@@ -161,12 +163,12 @@ def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pyte
     """The whole chain is one transaction."""
     path = tmp_path / "repository.sqlite"
     upgrade(path)
-    _chain(tmp_path, **{"9999": f"{NEXT}INSERT INTO nowhere VALUES (1);\n"})  # noqa: S608 - text of ours
+    _write_extended_migrations(tmp_path, **{"9999": f"{NEXT_REVISION_SQL}INSERT INTO nowhere VALUES (1);\n"})  # noqa: S608 - text of ours
     monkeypatch.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
     with pytest.raises(RepositoryUnavailable):
         upgrade(path)
     connection = connect_to_read(path)
-    assert connection.execute("SELECT version_num FROM alembic_version").fetchall() == [(max(STORED),)]
+    assert connection.execute("SELECT version_num FROM alembic_version").fetchall() == [(max(STORED_SCRIPTS),)]
     assert connection.execute("SELECT name FROM sqlite_master WHERE name = 'more'").fetchall() == []
 
 
@@ -179,7 +181,7 @@ def test_the_database_of_a_newer_version_is_left_alone(tmp_path: Path) -> None:
         upgrade(path)
 
 
-def test_a_file_that_is_no_database_is_unavailable(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_database_is_unavailable(tmp_path: Path) -> None:
     """Nothing is overwritten."""
     path = tmp_path / "repository.sqlite"
     path.write_text("somebody's notes, long enough to be no empty file" * 100)

@@ -34,20 +34,20 @@ from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 
 OLD = DomainKeyId(b"o" * 16)
-ADD = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, 1)"
-TOUCH = "UPDATE domain_keys SET added = added + 1 WHERE id = ?"
-ADDED = "SELECT added FROM domain_keys WHERE id = ?"
-WAITING = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+INSERT_DOMAIN_KEY_SQL = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, 1)"
+INCREMENT_ADDED_SQL = "UPDATE domain_keys SET added = added + 1 WHERE id = ?"
+SELECT_ADDED_SQL = "SELECT added FROM domain_keys WHERE id = ?"
+COUNT_WAITING_LOCKS_SQL = "SELECT count(*) FROM pg_locks WHERE NOT granted"
 
 
 @pytest.fixture
 def url(server: PostgresqlServer) -> str:
     """A new database."""
-    return server.url(server.new_database())
+    return server.format_url(server.create_database())
 
 
 @asynccontextmanager
-async def two(url: str) -> AsyncIterator[tuple[Database, Database]]:
+async def open_database_twice(url: str) -> AsyncIterator[tuple[Database, Database]]:
     """The database as two processes have it."""
     one, other = open_database(url), open_database(url)
     try:
@@ -57,13 +57,13 @@ async def two(url: str) -> AsyncIterator[tuple[Database, Database]]:
         await other.close()
 
 
-async def until_waiting(database: Database) -> None:
+async def wait_for_blocked_transaction(database: Database) -> None:
     """Return when a transaction waits for a lock."""
-    while not (await database.fetch(WAITING))[0][0]:  # noqa: ASYNC110 - another process: there is no event
+    while not (await database.fetch(COUNT_WAITING_LOCKS_SQL))[0][0]:  # noqa: ASYNC110 - another process: there is no event
         await asyncio.sleep(0)
 
 
-def key(number: int = 0) -> KeyTransaction:
+def make_new_key_change(number: int = 0) -> KeyTransaction:
     """A change that adds a key."""
     fields = (KeyId(f"key-{number}"), AccountId("1" * 12), Region("eu-central-1"), b"", b"head", OLD)
     return KeyTransaction((KeyChange(*fields),))
@@ -80,43 +80,43 @@ def test_the_fence_closes_after_the_writes_that_passed_it(url: str) -> None:
         await may_end.wait()
 
     async def script() -> None:
-        async with two(url) as (one, other):
+        async with open_database_twice(url) as (one, other):
             await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             writing = asyncio.create_task(one.write(slow))
             await has_passed.wait()
             fencing = asyncio.create_task(SqlDomainKeyWriteControl(other).block_writes(OLD))
-            await until_waiting(one)
+            await wait_for_blocked_transaction(one)
             assert not fencing.done()
             may_end.set()
             await writing
             await fencing
             with pytest.raises(FencedError):
-                await SqlKeyWriter(one).apply(key())
+                await SqlKeyWriter(one).apply(make_new_key_change())
 
     asyncio.run(script())
 
 
 @pytest.mark.slow
-def test_works_that_block_each_other_both_complete(url: str) -> None:
+def test_writes_that_block_each_other_both_complete(url: str) -> None:
     """The server undoes one of them, which is repeated."""
     attempts = []
 
     async def touch(first: bytes, second: bytes, met: asyncio.Barrier, transaction: Transaction) -> None:
         attempts.append(first)
-        await transaction.execute(TOUCH, (first,))
+        await transaction.execute(INCREMENT_ADDED_SQL, (first,))
         if len(attempts) <= 2:
             await met.wait()
-        await transaction.execute(TOUCH, (second,))
+        await transaction.execute(INCREMENT_ADDED_SQL, (second,))
 
     async def script() -> None:
-        async with two(url) as (one, other):
+        async with open_database_twice(url) as (one, other):
             for name in (b"a", b"b"):
-                await one.write(lambda transaction, name=name: transaction.execute(ADD, (name,)))
+                await one.write(lambda transaction, name=name: transaction.execute(INSERT_DOMAIN_KEY_SQL, (name,)))
             met = asyncio.Barrier(2)
             await asyncio.gather(
                 one.write(partial(touch, b"a", b"b", met)), other.write(partial(touch, b"b", b"a", met))
             )
-            assert [(await one.fetch(ADDED, (name,)))[0][0] for name in (b"a", b"b")] == [3, 3]
+            assert [(await one.fetch(SELECT_ADDED_SQL, (name,)))[0][0] for name in (b"a", b"b")] == [3, 3]
 
     asyncio.run(script())
     assert len(attempts) == 3
@@ -127,14 +127,14 @@ def test_new_keys_of_an_account_share_commits(url: str) -> None:
     """Each changes the account's number of keys. Over a limit, as many are added as fit."""
 
     async def script() -> None:
-        async with two(url) as (one, other):
+        async with open_database_twice(url) as (one, other):
             await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             writers = SqlKeyWriter(one, 50), SqlKeyWriter(other, 50)
-            written = [writer.apply(key(number)) for number, writer in enumerate(writers * 16)]
+            written = [writer.apply(make_new_key_change(number)) for number, writer in enumerate(writers * 16)]
             assert await asyncio.gather(*written) == [None] * 32
             ((transactions,),) = await one.fetch("SELECT CAST(sum(number) AS BIGINT) FROM writers")
             assert transactions == 3
-            more = [writer.apply(key(number)) for number, writer in enumerate(writers * 16, 32)]
+            more = [writer.apply(make_new_key_change(number)) for number, writer in enumerate(writers * 16, 32)]
             refused = [result for result in await asyncio.gather(*more, return_exceptions=True) if result is not None]
             assert [type(error) for error in refused] == [QuotaExceeded] * 14
             assert await SqlKeyReader(one).count_keys() == 50
@@ -145,7 +145,7 @@ def test_new_keys_of_an_account_share_commits(url: str) -> None:
 Executing = Callable[..., Awaitable[Any]]
 
 
-def breaking(execute: Executing, *, is_committed: bool) -> Executing:
+def make_execute_failing_at_commit(execute: Executing, *, is_committed: bool) -> Executing:
     """Return an ``execute`` whose connection breaks at the first COMMIT, before or after the server gets it."""
     broken = []
 
@@ -163,7 +163,7 @@ def breaking(execute: Executing, *, is_committed: bool) -> Executing:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_committed", [True, False])
-def test_a_commit_without_an_answer_counts_once(
+def test_a_commit_without_a_response_is_applied_once(
     url: str, monkeypatch: pytest.MonkeyPatch, *, is_committed: bool
 ) -> None:
     """What is stored tells whether the work has to run again."""
@@ -171,18 +171,18 @@ def test_a_commit_without_an_answer_counts_once(
 
     async def work(transaction: Transaction) -> int:
         attempts.append(1)
-        await transaction.execute(TOUCH, (OLD,))
+        await transaction.execute(INCREMENT_ADDED_SQL, (OLD,))
         return len(attempts)
 
     async def script() -> None:
-        async with two(url) as (one, _):
-            await one.write(lambda transaction: transaction.execute(ADD, (OLD,)))
+        async with open_database_twice(url) as (one, _):
+            await one.write(lambda transaction: transaction.execute(INSERT_DOMAIN_KEY_SQL, (OLD,)))
             with monkeypatch.context() as patched:
-                execute = breaking(asyncpg.Connection.execute, is_committed=is_committed)
+                execute = make_execute_failing_at_commit(asyncpg.Connection.execute, is_committed=is_committed)
                 patched.setattr(asyncpg.Connection, "execute", execute)
                 assert await one.write(work) == len(attempts) == (1 if is_committed else 2)
             assert await one.write(work) == len(attempts)
-            assert (await one.fetch(ADDED, (OLD,)))[0][0] == 3
+            assert (await one.fetch(SELECT_ADDED_SQL, (OLD,)))[0][0] == 3
 
     asyncio.run(script())
 
@@ -205,7 +205,7 @@ def test_the_first_commit_of_a_writer_counts_once_if_it_outlasts_its_connection(
 
     async def work(transaction: Transaction) -> int:
         attempts.append(1)
-        await transaction.execute(f"{ADD} ON CONFLICT DO NOTHING", (OLD,))
+        await transaction.execute(f"{INSERT_DOMAIN_KEY_SQL} ON CONFLICT DO NOTHING", (OLD,))
         return len(attempts)
 
     async def script() -> None:
@@ -214,17 +214,17 @@ def test_the_first_commit_of_a_writer_counts_once_if_it_outlasts_its_connection(
         ) -> Any:
             executing = asyncio.create_task(execute(connection, query, *arguments, **options))
             if query == "COMMIT" and len(attempts) == 1:
-                await until_waiting(other)
+                await wait_for_blocked_transaction(other)
                 connection.terminate()
             return await executing
 
-        async with two(url) as (one, other):
+        async with open_database_twice(url) as (one, other):
             blocker = await postgresql.connect(url)
             await blocker.execute(DELAY_COMMITS)
             monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             monkeypatch.setattr(asyncpg.Connection, "execute", break_first_commit)
             writing = asyncio.create_task(one.write(work))
-            while not writing.done() and (await other.fetch(WAITING))[0][0] < 2:  # noqa: ASYNC110 - another process
+            while not writing.done() and (await other.fetch(COUNT_WAITING_LOCKS_SQL))[0][0] < 2:  # noqa: ASYNC110 - another process
                 await asyncio.sleep(0)
             await blocker.close()
             assert await writing == len(attempts) == 1
@@ -236,16 +236,16 @@ def test_the_first_commit_of_a_writer_counts_once_if_it_outlasts_its_connection(
 def test_a_restart_of_the_server_is_not_noticed() -> None:
     """Requests wait for it. Without the server, they fail in the end and work again later."""
     with running_server() as server:
-        url = server.url()
+        url = server.format_url()
 
         async def script(patience: pytest.MonkeyPatch) -> None:
-            async with two(url) as (one, _):
+            async with open_database_twice(url) as (one, _):
                 await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
-                await SqlKeyWriter(one).apply(key(1))
+                await SqlKeyWriter(one).apply(make_new_key_change(1))
                 await asyncio.to_thread(server.stop)
                 patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
                 waiting = [
-                    asyncio.create_task(SqlKeyWriter(one).apply(key(2))),
+                    asyncio.create_task(SqlKeyWriter(one).apply(make_new_key_change(2))),
                     asyncio.create_task(SqlKeyReader(one).count_keys()),
                 ]
                 await asyncio.sleep(0)
@@ -254,7 +254,7 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
                 await asyncio.to_thread(server.stop)
                 patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
                 with pytest.raises(RepositoryUnavailable):
-                    await SqlKeyWriter(one).apply(key(3))
+                    await SqlKeyWriter(one).apply(make_new_key_change(3))
                 await asyncio.to_thread(server.start)
                 assert await SqlKeyReader(one).count_keys() == 2
 
@@ -264,7 +264,7 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
 
 
 @pytest.mark.slow
-def test_the_start_tells_what_is_not_durable(url: str) -> None:
+def test_durability_risks_are_reported(url: str) -> None:
     """The server of this test neither waits for its disk nor has a standby."""
     concerns = asyncio.run(postgresql.list_durability_risks(url))
     assert [concern.partition(":")[0] for concern in concerns] == ["fsync is off", "no standby is synchronous"]
@@ -274,7 +274,7 @@ def test_the_start_tells_what_is_not_durable(url: str) -> None:
 def test_a_database_that_does_not_exist_is_named(server: PostgresqlServer) -> None:
     """The operator has to act, so it is not tried again."""
     with pytest.raises(OperatorError, match="does not exist"):
-        asyncio.run(upgrade(server.url("missing")))
+        asyncio.run(upgrade(server.format_url("missing")))
 
 
 def test_a_remote_server_is_verified_unless_the_url_says_otherwise() -> None:
@@ -290,7 +290,7 @@ def test_a_remote_server_is_verified_unless_the_url_says_otherwise() -> None:
         assert "ssl" not in postgresql.build_connect_options(url)
 
 
-def test_a_pooler_is_asked_for_nothing_that_it_does_not_know(tmp_path: Path) -> None:
+def test_a_pooler_is_sent_no_unsupported_parameters(tmp_path: Path) -> None:
     """PgBouncer refuses connections that begin with settings of the server."""
     begun: list[bytes] = []
 
@@ -309,13 +309,13 @@ def test_a_pooler_is_asked_for_nothing_that_it_does_not_know(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_nothing_is_left_in_sessions_that_others_use_too(url: str) -> None:
+def test_no_state_is_left_in_pooled_sessions(url: str) -> None:
     """So PgBouncer may give each transaction another one."""
 
     async def prepared(mode: str) -> int:
         async with open_database_context(f"{url}&pool_mode={mode}") as database:
             for _ in range(2):
-                await database.write(lambda transaction: transaction.execute(TOUCH, (b"a",)))
+                await database.write(lambda transaction: transaction.execute(INCREMENT_ADDED_SQL, (b"a",)))
             ((count,),) = await database.fetch("SELECT count(*) FROM pg_prepared_statements")
             return int(count)
 
@@ -337,7 +337,7 @@ def test_statements_are_not_compiled(url: str) -> None:
     """Else a page of keys to rewrap takes many times as long once there are many keys."""
 
     async def script() -> None:
-        async with two(url) as (one, _):
+        async with open_database_twice(url) as (one, _):
             assert [tuple(row) for row in await one.fetch("SHOW jit")] == [("off",)]
 
     asyncio.run(script())
@@ -350,7 +350,7 @@ def test_scans_may_take_longer_than_other_queries(url: str, monkeypatch: pytest.
     sleep = "SELECT 1 FROM pg_sleep(1.5)"
 
     async def script() -> None:
-        async with two(url) as (one, _):
+        async with open_database_twice(url) as (one, _):
             monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             assert [tuple(row) for row in await one.scan(sleep)] == [(1,)]
             monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
@@ -367,18 +367,18 @@ def test_a_standby_takes_over_with_all_acknowledged_changes() -> None:
 
     async def script(server: PostgresqlServer, standby: PostgresqlServer) -> None:
         both = f"postgresql://keystead@/postgres?host={server.directory},{standby.directory}"
-        async with two(both) as (one, _):
+        async with open_database_twice(both) as (one, _):
             await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             assert await one.list_lagging_replicas() == []
-            await SqlKeyWriter(one).apply(key(1))
+            await SqlKeyWriter(one).apply(make_new_key_change(1))
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(standby.promote)
-            await SqlKeyWriter(one).apply(key(2))
+            await SqlKeyWriter(one).apply(make_new_key_change(2))
             assert await SqlKeyReader(one).count_keys() == 2
 
     with running_server("fsync=off") as server:
-        asyncio.run(upgrade(server.url()))
-        with server.standby() as standby, pytest.MonkeyPatch.context() as patience:
+        asyncio.run(upgrade(server.format_url()))
+        with server.run_standby() as standby, pytest.MonkeyPatch.context() as patience:
             patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             server.stop("fast")
             server.start(*synchronous)
@@ -387,7 +387,7 @@ def test_a_standby_takes_over_with_all_acknowledged_changes() -> None:
 
 
 @pytest.mark.slow
-def test_a_server_that_does_not_answer_is_passed_over(url: str, tmp_path: Path) -> None:
+def test_an_unresponsive_server_is_skipped(url: str, tmp_path: Path) -> None:
     """So a host that vanished does not keep others from connecting, whatever its place in the URL."""
 
     async def script(repository: str) -> None:
@@ -437,35 +437,35 @@ def test_a_write_counts_once_if_its_server_vanishes_after_the_commit(url: str, m
                     os.kill(frozen[0], SIGSTOP)
                     await one.reconnect(url)
 
-            await one.write(lambda transaction: transaction.execute(ADD, (OLD,)))
+            await one.write(lambda transaction: transaction.execute(INSERT_DOMAIN_KEY_SQL, (OLD,)))
             monkeypatch.setattr(postgresql._ExactlyOnceTransactionRunner, "_commit", commit_and_freeze)  # noqa: SLF001
             try:
-                await one.write(lambda transaction: transaction.execute(TOUCH, (OLD,)))
+                await one.write(lambda transaction: transaction.execute(INCREMENT_ADDED_SQL, (OLD,)))
             finally:
                 for pid in frozen:
                     os.kill(pid, SIGCONT)
-            assert (await one.fetch(ADDED, (OLD,)))[0][0] == 2
+            assert (await one.fetch(SELECT_ADDED_SQL, (OLD,)))[0][0] == 2
 
     asyncio.run(script())
 
 
 @pytest.mark.slow
-def test_a_process_that_is_silent_within_a_transaction_holds_up_nobody_for_long(url: str) -> None:
+def test_an_idle_transaction_does_not_block_others_for_long(url: str) -> None:
     """Its host may have vanished. If it is there after all, it repeats the work."""
     attempts = []
 
     async def script() -> None:
-        async with two(url) as (one, other):
-            await one.write(lambda transaction: transaction.execute(ADD, (OLD,)))
+        async with open_database_twice(url) as (one, other):
+            await one.write(lambda transaction: transaction.execute(INSERT_DOMAIN_KEY_SQL, (OLD,)))
 
             async def work(transaction: Transaction) -> None:
                 attempts.append(1)
-                await transaction.execute(TOUCH, (OLD,))
+                await transaction.execute(INCREMENT_ADDED_SQL, (OLD,))
                 if len(attempts) == 1:
-                    await other.write(lambda waiting: waiting.execute(TOUCH, (OLD,)))
+                    await other.write(lambda waiting: waiting.execute(INCREMENT_ADDED_SQL, (OLD,)))
 
             await one.write(work)
-            assert (await one.fetch(ADDED, (OLD,)))[0][0] == 3
+            assert (await one.fetch(SELECT_ADDED_SQL, (OLD,)))[0][0] == 3
 
     asyncio.run(script())
     assert len(attempts) == 2
@@ -503,7 +503,7 @@ def test_a_connection_attempt_that_loses_the_race_prints_no_traceback(loop_itera
     assert reports == []
 
 
-def test_each_server_of_a_url_has_one_of_its_own() -> None:
+def test_a_multi_host_url_is_split_into_one_url_per_server() -> None:
     """As libpq reads them, with a port for all or for each."""
     assert postgresql.list_server_urls("postgresql://ada@one,two:5433/keys?sslmode=require") == [
         "postgresql://ada@one/keys?sslmode=require",
@@ -516,17 +516,17 @@ def test_each_server_of_a_url_has_one_of_its_own() -> None:
 
 
 @pytest.mark.slow
-def test_a_replica_that_is_away_counts_as_behind() -> None:
+def test_a_disconnected_replica_counts_as_lagging() -> None:
     """It may come back and take over, without the newest records."""
 
     async def behind(url: str) -> list[str]:
-        async with two(url) as (one, _):
+        async with open_database_twice(url) as (one, _):
             return await one.list_lagging_replicas()
 
     with running_server() as server:
-        with server.standby():
-            assert asyncio.run(behind(server.url())) == []
-        assert asyncio.run(behind(server.url())) == ["standby"]
+        with server.run_standby():
+            assert asyncio.run(behind(server.format_url())) == []
+        assert asyncio.run(behind(server.format_url())) == ["standby"]
 
 
 def test_sessions_of_a_vanished_host_end_soon() -> None:
@@ -545,17 +545,17 @@ def test_sessions_of_a_vanished_host_end_soon() -> None:
 @pytest.mark.slow
 def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server: PostgresqlServer) -> None:
     """With the grants that the manual names."""
-    name = server.new_database()
+    name = server.create_database()
     manual = (Path(__file__).parents[3] / "docs" / "how-to" / "postgresql.md").read_text()
     for statement in re.findall(r"^(?:CREATE USER|GRANT .* TO) keystead_storage;$", manual, re.MULTILINE):
         server.query(statement, name)
-    url = server.url(name).replace("//keystead@", "//keystead_storage@")
+    url = server.format_url(name).replace("//keystead@", "//keystead_storage@")
 
     async def script() -> None:
         await require_supported_database_schema(url)
-        async with open_database_context(server.url(name)) as owner, open_database_context(url) as database:
+        async with open_database_context(server.format_url(name)) as owner, open_database_context(url) as database:
             await SqlDomainKeyWriteControl(owner).allow_writes(OLD, 1)
-            await SqlKeyWriter(owner).apply(key())
+            await SqlKeyWriter(owner).apply(make_new_key_change())
             reader = SqlKeyReader(database)
             assert await reader.get_record(KeyId("key-0")) is not None
             assert (
@@ -563,7 +563,7 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
                 is None
             )
             with pytest.raises(RepositoryError):
-                await SqlKeyWriter(database).apply(key(1))
+                await SqlKeyWriter(database).apply(make_new_key_change(1))
 
     asyncio.run(script())
 

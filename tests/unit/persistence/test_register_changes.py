@@ -38,7 +38,7 @@ def put(credentials, name):
     credentials.replace_identities(put_identity(credentials.identities, Identity(arn, credentials.generate_id("AIDA"))))
 
 
-def names(folder: Path, repository: str):
+def list_user_names(folder: Path, repository: str):
     """Return the users that a command on this host finds."""
     with change_identity_store(folder, repository) as credentials:
         return [identity.name[2] for identity in credentials.identities[1:]]
@@ -54,12 +54,16 @@ def hosts(repository, tmp_path):
     return first, second
 
 
-def test_a_command_finds_what_those_on_other_hosts_did(repository, hosts):
+def test_a_command_sees_changes_made_on_other_hosts(repository, hosts):
     """One after the other."""
     for number in range(4):
         with change_identity_store(hosts[number % 2], repository) as credentials:
             put(credentials, f"user-{number}")
-    assert names(hosts[0], repository) == names(hosts[1], repository) == [f"user-{number}" for number in range(4)]
+    assert (
+        list_user_names(hosts[0], repository)
+        == list_user_names(hosts[1], repository)
+        == [f"user-{number}" for number in range(4)]
+    )
 
 
 def test_of_two_changes_at_the_same_time_one_is_refused(repository, hosts):
@@ -72,17 +76,17 @@ def test_of_two_changes_at_the_same_time_one_is_refused(repository, hosts):
             put(slow, "ben")
         with pytest.raises(ConflictError):
             slow.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    assert names(first, repository) == names(second, repository) == ["ada"]
+    assert list_user_names(first, repository) == list_user_names(second, repository) == ["ada"]
 
 
-def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
+def test_an_identity_store_whose_key_is_lost_can_be_replaced(repository, hosts):
     """The host that replaced the keys is gone, and nobody else got them."""
     lost, left = hosts
     with change_identity_store(lost, repository) as credentials:
         put(credentials, "ada")
         credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     with pytest.raises(UnknownSealingKey):
-        names(left, repository)
+        list_user_names(left, repository)
     with (
         open_identity_trail(left, KEY, left) as trail,
         lock_identity_store_for_rollback(
@@ -93,9 +97,9 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
         ),
     ):
         credentials.restore_old_version(credentials.current, known, DEFAULT_TIME_MS)
-    assert names(left, repository) == []
+    assert list_user_names(left, repository) == []
     with pytest.raises(UnknownSealingKey):  # it is newer than what the lost host had
-        names(lost, repository)
+        list_user_names(lost, repository)
 
 
 PROGRAM = """
@@ -130,19 +134,19 @@ def test_a_kill_at_any_step_of_a_replacement_loses_nothing(repository, hosts):
         command = [sys.executable, "-c", PROGRAM, first, repository]
         ended = subprocess.run(command, env=environment, capture_output=True, check=False)
         assert ended.returncode == -signal.SIGKILL, ended.stderr
-        assert names(first, repository) == ["ada"]
+        assert list_user_names(first, repository) == ["ada"]
         assert (
             len([key for name in list_key_file_names(IDENTITY_STORE_NAME) if (key := HostDisk(first).read(name))]) == 1
         ), point
         sealed = HostDisk(first).read("credentials.sealed")
-        assert asyncio.run(shared_by(repository)) == sealed
+        assert asyncio.run(read_store_from_database(repository)) == sealed
         reader, entries = read_host_audit_trail(first)
         assert not reader.trailing_bytes or reader.is_torn
         digests = [entry.use.contexts[0]["sha256"] for entry in entries]
         assert sha256(sealed or b"").hex() in digests, point
 
 
-async def shared_by(repository):
+async def read_store_from_database(repository):
     """Return the register in the database."""
     async with open_database_context(repository) as database:
         return await fetch_sealed_store(database, IDENTITY_STORE_NAME)
@@ -155,14 +159,14 @@ def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
         HostDisk(host).write(DATA_FORMAT_LEVEL_FILE, b"4")
     with change_identity_store(first, repository) as credentials:
         put(credentials, "ada")
-    assert names(second, repository) == ["ada"]
+    assert list_user_names(second, repository) == ["ada"]
     with change_identity_store(first, repository) as credentials:
         credentials.replace_identities(remove_identity(credentials.identities, "user/ada"))
-    asyncio.run(lose_register(repository))
+    asyncio.run(lose_identity_store(repository))
     for name in ("ben", "cyd"):
         with change_identity_store(second, repository) as credentials:
             put(credentials, name)
-    assert names(first, repository) == names(second, repository) == ["ben", "cyd"]
+    assert list_user_names(first, repository) == list_user_names(second, repository) == ["ben", "cyd"]
     assert read_host_audit_trail(first)[1][-1].standing.action == "keystead:merge-register"
 
 
@@ -173,6 +177,6 @@ def test_the_store_has_no_history_before_level_4(repository, hosts):
         assert credentials.current.history is None
 
 
-async def lose_register(repository):
+async def lose_identity_store(repository):
     async with open_database_context(repository) as database:
         await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))

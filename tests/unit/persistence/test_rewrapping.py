@@ -36,10 +36,19 @@ from keystead.persistence.rewrapping import (
     build_query_for_keys_by_metadata_hash,
 )
 from keystead.persistence.sqlite import SqliteDatabase, WriteQueue, connect_to_read
-from tests.unit.persistence.test_keys import ACCOUNT, KEY, NEW, OLD, OTHER, REGION, new_key, next_head
+from tests.unit.persistence.test_keys import (
+    ACCOUNT,
+    KEY,
+    NEW,
+    OLD,
+    OTHER,
+    REGION,
+    make_metadata_change,
+    make_new_key_change,
+)
 
 Script: TypeAlias = Callable[[Any], Awaitable[None]]
-FIRST = KeyId("")
+START_MARKER = KeyId("")
 ROTATION = Rotation(number=1, cause=RotationCause.ORDER, begun=5, old=(OLD,))
 MODULE = ModuleId(bytes(16))
 
@@ -59,7 +68,7 @@ def run(ports: Any, script: Script) -> None:
     asyncio.run(_run())
 
 
-def moved(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
+def make_rewrapped_key(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
     """A listed key after rewrapping by a module."""
     head = b"new " + listed.resting.head
     tokens = () if left_behind else tuple(KeyTokenChange(n, NEW, b"new " + t) for n, t in listed.resting.tokens.items())
@@ -67,7 +76,7 @@ def moved(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
     return RewrapOutcome(listed, KeyChange(listed.key_id, ACCOUNT, REGION, replaces, head, NEW, tokens), left_behind)
 
 
-def listed(change: KeyChange) -> KeyToRewrap:
+def make_listed_key(change: KeyChange) -> KeyToRewrap:
     """A key as it is listed after this change made it."""
     return KeyToRewrap(
         change.key_id, WrappedKeyRecord(change.head, {token.version: token.token for token in change.tokens})
@@ -78,12 +87,12 @@ def test_the_list_has_each_key_under_the_old_domain_key_in_order(ports: Any) -> 
     """With its head and all its tokens, page by page; a key under another domain key is not in it."""
 
     async def script(ports: Any) -> None:
-        keys = [new_key(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(5)]
-        await ports.writer.apply(KeyTransaction((*reversed(keys), new_key(OTHER, NEW))))
-        first = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 3)
-        assert first == [listed(key) for key in keys[:3]]
+        keys = [make_new_key_change(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(5)]
+        await ports.writer.apply(KeyTransaction((*reversed(keys), make_new_key_change(OTHER, NEW))))
+        first = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 3)
+        assert first == [make_listed_key(key) for key in keys[:3]]
         assert await ports.resting.list_keys_under_domain_key(OLD, first[-1].key_id, 3) == [
-            listed(key) for key in keys[3:]
+            make_listed_key(key) for key in keys[3:]
         ]
         assert await ports.resting.list_keys_under_domain_key(OLD, keys[-1].key_id, 3) == []
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(5, 0)
@@ -96,64 +105,76 @@ def test_a_key_is_listed_as_long_as_any_of_its_tokens_is_there(ports: Any) -> No
     """A change by a customer moved its head alone."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(),)))
-        await ports.writer.apply(KeyTransaction((next_head(b"head 2", new_key().head, head_domain_key=NEW),)))
-        (one,) = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)
+        await ports.writer.apply(KeyTransaction((make_new_key_change(),)))
+        await ports.writer.apply(
+            KeyTransaction((make_metadata_change(b"head 2", make_new_key_change().head, head_domain_key=NEW),))
+        )
+        (one,) = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
         assert one == KeyToRewrap(KEY, WrappedKeyRecord(b"head 2", {1: b"token 1"}))
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(1, 0)
-        assert (await ports.rewrap.rewrap(1, [moved(one)], 7)).replaced == 1
+        assert (await ports.rewrap.rewrap(1, [make_rewrapped_key(one)], 7)).replaced == 1
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(0, 0)
 
     run(ports, script)
 
 
-def test_what_was_sealed_anew_takes_the_place_of_what_was_listed(ports: Any) -> None:
+def test_rewrapped_records_replace_the_listed_ones(ports: Any) -> None:
     """Head and tokens are replaced, all else stays; the rotation counts the keys and knows when it was."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(replication_pending=True), new_key(OTHER))))
-        batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)]
+        await ports.writer.apply(
+            KeyTransaction((make_new_key_change(replication_pending=True), make_new_key_change(OTHER)))
+        )
+        batch = [
+            make_rewrapped_key(one) for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
+        ]
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == 2
         record = await ports.reader.get_record(KEY)
-        assert (record.head, record.tokens) == (b"new " + new_key().head, {1: b"new token 1"})
-        assert record.attachments == new_key().attachments
-        assert await ports.reader.list_keys_awaiting_replication(FIRST, 9) == [(KEY, record.head)]
-        assert await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9) == []
+        assert (record.head, record.tokens) == (b"new " + make_new_key_change().head, {1: b"new token 1"})
+        assert record.attachments == make_new_key_change().attachments
+        assert await ports.reader.list_keys_awaiting_replication(START_MARKER, 9) == [(KEY, record.head)]
+        assert await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9) == []
         rotation = await ports.rotations.get_latest()
         assert (rotation.rewrapped, rotation.last_rewrap) == (2, 7)
 
     run(ports, script)
 
 
-def test_a_key_that_was_changed_since_is_passed_over(ports: Any) -> None:
+def test_a_key_that_changed_after_listing_is_skipped(ports: Any) -> None:
     """The change stays, the others are replaced, and the key is listed again."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(), new_key(OTHER))))
-        batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)]
-        await ports.writer.apply(KeyTransaction((next_head(b"head 2", new_key().head),)))
+        await ports.writer.apply(KeyTransaction((make_new_key_change(), make_new_key_change(OTHER))))
+        batch = [
+            make_rewrapped_key(one) for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
+        ]
+        await ports.writer.apply(KeyTransaction((make_metadata_change(b"head 2", make_new_key_change().head),)))
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == 1
         record = await ports.reader.get_record(KEY)
         assert (record.head, record.tokens) == (b"head 2", {1: b"token 1"})
-        assert [one.key_id for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)] == [KEY]
+        assert [one.key_id for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)] == [KEY]
 
     run(ports, script)
 
 
-def test_of_a_batch_of_any_size_exactly_those_are_replaced_that_are_as_they_were_listed(ports: Any) -> None:
+def test_a_batch_of_any_size_replaces_exactly_the_unchanged_keys(ports: Any) -> None:
     """Also where a batch takes several statements; what a customer changed meanwhile stays as he changed it."""
 
     async def script(ports: Any) -> None:
         count = 2 * KEYS_PER_SQL_STATEMENT + 3
-        keys = [new_key(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(count)]
+        keys = [make_new_key_change(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(count)]
         for key in keys:
             await ports.writer.apply(KeyTransaction((key,)))
-        batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, count)]
+        batch = [
+            make_rewrapped_key(one) for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, count)
+        ]
         changed = [keys[0], keys[KEYS_PER_SQL_STATEMENT], keys[-1]]
         for key in changed:
-            await ports.writer.apply(KeyTransaction((replace(next_head(b"head 2", key.head), key_id=key.key_id),)))
+            await ports.writer.apply(
+                KeyTransaction((replace(make_metadata_change(b"head 2", key.head), key_id=key.key_id),))
+            )
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == count - 3
-        left = await ports.resting.list_keys_under_domain_key(OLD, FIRST, count)
+        left = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, count)
         assert [one.key_id for one in left] == [key.key_id for key in changed]
         assert {one.resting.head for one in left} == {b"head 2"}
         record = await ports.reader.get_record(keys[1].key_id)
@@ -163,22 +184,22 @@ def test_of_a_batch_of_any_size_exactly_those_are_replaced_that_are_as_they_were
     run(ports, script)
 
 
-def test_a_token_that_is_not_the_one_that_was_listed_undoes_all(ports: Any) -> None:
+def test_a_token_that_differs_from_the_listed_one_rolls_back_the_batch(ports: Any) -> None:
     """The head is the one that was listed, so somebody edits rows: nothing of the batch is written."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(), new_key(OTHER))))
-        one, other = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)
+        await ports.writer.apply(KeyTransaction((make_new_key_change(), make_new_key_change(OTHER))))
+        one, other = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
         lying = KeyToRewrap(other.key_id, replace(other.resting, tokens={1: b"another"}))
         with pytest.raises(ConflictError):
-            await ports.rewrap.rewrap(1, [moved(one), moved(lying)], 7)
-        assert await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9) == [one, other]
+            await ports.rewrap.rewrap(1, [make_rewrapped_key(one), make_rewrapped_key(lying)], 7)
+        assert await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9) == [one, other]
         assert (await ports.rotations.get_latest()).rewrapped == 0
 
     run(ports, script)
 
 
-def test_a_batch_tells_whether_others_wait(database: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_batch_reports_whether_other_writers_are_waiting(database: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Somebody else who wants to write, while the batch is written."""
     wait, another = WriteQueue.acquire, ExitStack()
 
@@ -202,33 +223,35 @@ def test_a_batch_tells_whether_others_wait(database: Path, monkeypatch: pytest.M
     assert asyncio.run(script()) == [False, True]
 
 
-def test_nothing_is_sealed_anew_under_a_domain_key_that_is_fenced(ports: Any) -> None:
+def test_nothing_is_rewrapped_under_a_fenced_domain_key(ports: Any) -> None:
     """The newest was fenced meanwhile: another rotation goes on from here."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(),)))
-        batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)]
+        await ports.writer.apply(KeyTransaction((make_new_key_change(),)))
+        batch = [
+            make_rewrapped_key(one) for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
+        ]
         await ports.fence.block_writes(NEW)
         with pytest.raises(FencedError):
             await ports.rewrap.rewrap(1, batch, 7)
-        assert len(await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)) == 1
+        assert len(await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)) == 1
 
     run(ports, script)
 
 
-def test_a_key_left_behind_is_listed_no_more_until_it_is_changed(ports: Any) -> None:
+def test_a_key_left_behind_is_not_listed_again_until_it_changes(ports: Any) -> None:
     """Its tokens stay; that counts as long as the head is the one that was marked to be shredded."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(), new_key(OTHER))))
-        one, other = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)
-        assert (await ports.rewrap.rewrap(1, [moved(one, left_behind=True)], 7)).replaced == 1
-        assert await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9) == [other]
+        await ports.writer.apply(KeyTransaction((make_new_key_change(), make_new_key_change(OTHER))))
+        one, other = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
+        assert (await ports.rewrap.rewrap(1, [make_rewrapped_key(one, left_behind=True)], 7)).replaced == 1
+        assert await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9) == [other]
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(1, 1)
         record = await ports.reader.get_record(KEY)
         assert record.tokens == {1: b"token 1"}
-        await ports.writer.apply(KeyTransaction((next_head(b"head 3", record.head, head_domain_key=NEW),)))
-        (again, _) = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)
+        await ports.writer.apply(KeyTransaction((make_metadata_change(b"head 3", record.head, head_domain_key=NEW),)))
+        (again, _) = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
         assert again == KeyToRewrap(KEY, WrappedKeyRecord(b"head 3", {1: b"token 1"}))
         assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(2, 0)
         await ports.rewrap.rewrap(1, [RewrapOutcome(again, None, left_behind=True)], 8)
@@ -237,17 +260,17 @@ def test_a_key_left_behind_is_listed_no_more_until_it_is_changed(ports: Any) -> 
     run(ports, script)
 
 
-def test_keys_are_counted_in_portions(ports: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_are_counted_in_batches(ports: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """No portion takes long, and none is missing or counted twice."""
 
     async def script(ports: Any) -> None:
         ids = [KeyId(f"{number}0000000-0000-8000-8000-000000000000") for number in range(8)]
-        await ports.writer.apply(KeyTransaction(tuple(new_key(each) for each in ids)))
+        await ports.writer.apply(KeyTransaction(tuple(make_new_key_change(each) for each in ids)))
         for together in (3, 4, 8, 9):
             monkeypatch.setattr(rewrapping, "MAX_KEYS_COUNTED_PER_QUERY", together)
             assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(8, 0)
-        listed = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 4)
-        await ports.rewrap.rewrap(1, [moved(one, left_behind=True) for one in listed], 7)
+        listed = await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 4)
+        await ports.rewrap.rewrap(1, [make_rewrapped_key(one, left_behind=True) for one in listed], 7)
         for together in (1, 2, 3, 4):
             monkeypatch.setattr(rewrapping, "MAX_KEYS_COUNTED_PER_QUERY", together)
             assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(4, 4)
@@ -272,7 +295,7 @@ def test_one_rotation_is_open_at_a_time(ports: Any) -> None:
     run(ports, script)
 
 
-def test_a_rotation_is_kept_as_it_is(ports: Any) -> None:
+def test_a_rotation_round_trips_and_rejects_stale_updates(ports: Any) -> None:
     """Each field comes back, and a change of what is not the newest revision is refused."""
 
     async def script(ports: Any) -> None:
@@ -287,12 +310,14 @@ def test_a_rotation_is_kept_as_it_is(ports: Any) -> None:
     run(ports, script)
 
 
-def test_how_much_was_sealed_anew_does_not_compete_with_orders(ports: Any) -> None:
+def test_rewrap_progress_does_not_conflict_with_rotation_commands(ports: Any) -> None:
     """A batch that is written meanwhile neither undoes an order nor is undone by it."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(KeyTransaction((new_key(),)))
-        batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9)]
+        await ports.writer.apply(KeyTransaction((make_new_key_change(),)))
+        batch = [
+            make_rewrapped_key(one) for one in await ports.resting.list_keys_under_domain_key(OLD, START_MARKER, 9)
+        ]
         before = await ports.rotations.get_latest()
         await ports.rewrap.rewrap(1, batch, 7)
         await ports.rotations.update(replace(before, paused=True))
@@ -322,7 +347,7 @@ def test_operations_of_all_modules_and_starts_are_added_up(ports: Any) -> None:
     run(ports, script)
 
 
-def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
+def test_the_time_a_domain_key_was_added_is_stored(ports: Any) -> None:
     """It is when records were first taken under it."""
 
     async def script(ports: Any) -> None:

@@ -20,7 +20,7 @@ from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWrit
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
-from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, new_key, next_head
+from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, make_metadata_change, make_new_key_change
 
 COORDINATOR_TABLES = {"domain_abandonments", "domain_releases", "domain_key_usage", "journal", "attachments"}
 
@@ -32,7 +32,7 @@ def test_each_table_is_granted_or_known_to_be_the_coordinators() -> None:
     assert set(re.findall(r"CREATE TABLE (\w+)", scripts)) - granted - COORDINATOR_TABLES == set()
 
 
-def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -> None:
+def test_a_service_logs_in_as_its_own_user_once_the_agent_enables_it(tmp_path: Path) -> None:
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
     assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
@@ -46,15 +46,15 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
 @asynccontextmanager
 async def log_in(server: PostgresqlServer, role: str) -> AsyncIterator[Database]:
     user = service_users.format_user_name(role)
-    async with engine.open_database_context(server.url().replace("keystead@", f"{user}@")) as database:
+    async with engine.open_database_context(server.format_url().replace("keystead@", f"{user}@")) as database:
         yield database
 
 
 @pytest.mark.slow
 def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
     async def check(server: PostgresqlServer) -> None:
-        await engine.upgrade(server.url())
-        async with engine.open_database_context(f"{server.url()}&search_path=pg_catalog") as superuser:
+        await engine.upgrade(server.format_url())
+        async with engine.open_database_context(f"{server.format_url()}&search_path=pg_catalog") as superuser:
             grants = PrivilegeManager(superuser)
             assert not await grants.has_grants()
             assert [
@@ -89,9 +89,11 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
 
 
 async def use_as_front_end(database: Database) -> None:
-    writer, first = SqlKeyWriter(database), new_key()
+    writer, first = SqlKeyWriter(database), make_new_key_change()
     await writer.apply(KeyTransaction((first,), (AliasChange(ACCOUNT, REGION, NAME, KEY, None),)))
-    second = next_head(b"head 2", first.head, attachments={GRANTS_ATTACHMENT: encode_grants(())}, removed=(1,))
+    second = make_metadata_change(
+        b"head 2", first.head, attachments={GRANTS_ATTACHMENT: encode_grants(())}, removed=(1,)
+    )
     await writer.apply(KeyTransaction((second,), (AliasChange(ACCOUNT, REGION, NAME, None, KEY),)))
     progress = SqlDomainStatusReader(database)
     await asyncio.gather(
@@ -105,7 +107,7 @@ async def use_as_front_end(database: Database) -> None:
 
 @pytest.mark.slow
 def test_a_standby_that_lacks_the_user_does_not_hide_the_primary() -> None:
-    with running_server() as primary, primary.standby() as standby:
+    with running_server() as primary, primary.run_standby() as standby:
         standby.query("SELECT pg_wal_replay_pause()")
         primary.query("CREATE USER newcomer")
         url = f"postgresql://newcomer@/postgres?host={standby.directory},{primary.directory}"

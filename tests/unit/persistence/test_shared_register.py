@@ -27,7 +27,7 @@ from tests.postgresql import PostgresqlServer
 NAME = "users"
 
 
-def file_at(folder: Path) -> SealedFile:
+def open_identity_store_file(folder: Path) -> SealedFile:
     """Return the register of a host."""
     return SealedFile(HostDisk(folder), NAME, DomainSeparationLabel.CREDENTIALS, SystemRandomness())
 
@@ -35,11 +35,11 @@ def file_at(folder: Path) -> SealedFile:
 @pytest.fixture
 def hosts(tmp_path: Path) -> tuple[SealedFile, SealedFile]:
     """Two hosts with the same key; the first has a register."""
-    first = file_at(tmp_path / "first")
+    first = open_identity_store_file(tmp_path / "first")
     first.save(b"ada")
     (tmp_path / "second").mkdir()
     copy(tmp_path / "first" / f"{NAME}.key", tmp_path / "second")
-    return first, file_at(tmp_path / "second")
+    return first, open_identity_store_file(tmp_path / "second")
 
 
 def run(repository: str, script: Callable[[Database], Awaitable[None]]) -> None:
@@ -52,7 +52,7 @@ def run(repository: str, script: Callable[[Database], Awaitable[None]]) -> None:
     asyncio.run(_run())
 
 
-def test_each_host_gets_what_another_one_changed(repository: str, hosts: tuple[SealedFile, SealedFile]) -> None:
+def test_each_host_receives_the_changes_of_other_hosts(repository: str, hosts: tuple[SealedFile, SealedFile]) -> None:
     """The first host's register is shared when it first meets the database."""
 
     async def script(database: Database) -> None:
@@ -109,7 +109,7 @@ def test_a_database_that_was_rolled_back_revives_nothing(repository: str, hosts:
     run(repository, script)
 
 
-def test_a_register_that_nobody_sealed_is_refused(repository: str, hosts: tuple[SealedFile, SealedFile]) -> None:
+def test_an_unauthenticated_identity_store_is_rejected(repository: str, hosts: tuple[SealedFile, SealedFile]) -> None:
     """So is one whose generation was raised."""
 
     async def script(database: Database) -> None:
@@ -171,11 +171,11 @@ def test_a_writer_that_was_overtaken_learns_of_it(
 
 
 @pytest.mark.slow
-def test_a_database_user_for_the_register_alone_suffices(
+def test_a_database_user_limited_to_the_identity_store_suffices(
     server: PostgresqlServer, hosts: tuple[SealedFile, SealedFile]
 ) -> None:
     """With the grants that the manual names. This user cannot read the keys."""
-    name = server.new_database()
+    name = server.create_database()
     server.query("CREATE USER keystead_users", name)
     server.query("GRANT SELECT, INSERT, UPDATE ON registers, writers TO keystead_users", name)
 
@@ -187,15 +187,15 @@ def test_a_database_user_for_the_register_alone_suffices(
         with pytest.raises(RepositoryError):
             await database.fetch("SELECT * FROM keys")
 
-    run(server.url(name).replace("//keystead@", "//keystead_users@"), script)
+    run(server.format_url(name).replace("//keystead@", "//keystead_users@"), script)
 
 
 @pytest.mark.slow
-def test_a_key_store_service_needs_little_of_the_database(
+def test_a_key_store_service_needs_few_database_privileges(
     server: PostgresqlServer, hosts: tuple[SealedFile, SealedFile]
 ) -> None:
     """The grants that the manual names let it take over and share its register."""
-    name = server.new_database()
+    name = server.create_database()
     server.query("CREATE USER keystead_key_stores", name)
     server.query("GRANT SELECT, INSERT, UPDATE ON registers, leases, writers TO keystead_key_stores", name)
 
@@ -208,4 +208,4 @@ def test_a_key_store_service_needs_little_of_the_database(
         with pytest.raises(RepositoryError):
             await database.fetch("SELECT * FROM keys")
 
-    run(server.url(name).replace("//keystead@", "//keystead_key_stores@"), script)
+    run(server.format_url(name).replace("//keystead@", "//keystead_key_stores@"), script)

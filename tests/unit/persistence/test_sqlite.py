@@ -36,19 +36,19 @@ STATEMENTS = [
     for name, value in vars(module).items()
     if name.isupper() and isinstance(value, str) and "?" in value
 ]
-ROTATION = [
+ROTATION_STATEMENTS = [
     "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?",
     "SELECT key_id, version FROM key_tokens WHERE domain_key = ? AND key_id > ? ORDER BY key_id, version LIMIT ?",
 ]
 
 
-def key(head: bytes = b"head", token: bytes = b"token") -> KeyTransaction:
+def make_new_key_change(head: bytes = b"head", token: bytes = b"token") -> KeyTransaction:
     """A change that adds one key."""
     tokens = (KeyTokenChange(1, DOMAIN_KEY, token),)
     return KeyTransaction((KeyChange(KEY, ACCOUNT, REGION, b"", head, DOMAIN_KEY, tokens, {"aliases": b"[]"}),))
 
 
-@pytest.mark.parametrize("statement", [*STATEMENTS, *ROTATION])
+@pytest.mark.parametrize("statement", [*STATEMENTS, *ROTATION_STATEMENTS])
 def test_every_statement_is_served_by_an_index(database: Path, statement: str) -> None:
     """No plan scans a table or sorts: a table of any size answers as fast."""
     connection = connect_to_read(database)
@@ -56,7 +56,7 @@ def test_every_statement_is_served_by_an_index(database: Path, statement: str) -
     assert [step for *_, step in plan if step.startswith(("SCAN", "USE TEMP"))] == []
 
 
-def test_what_is_unsettled_is_found_without_passing_the_rest(database: Path) -> None:
+def test_keys_with_pending_replication_are_found_without_a_full_scan(database: Path) -> None:
     """Its index has nothing else."""
     connection = connect_to_read(database)
     plan = connection.execute(
@@ -89,7 +89,7 @@ def test_a_database_that_is_not_there_is_unavailable(tmp_path: Path) -> None:
     async def write() -> None:
         async with open_database_context(str(missing)) as keys:
             with pytest.raises(RepositoryUnavailable, match="SQLITE_CANTOPEN"):
-                await SqlKeyWriter(keys).apply(key())
+                await SqlKeyWriter(keys).apply(make_new_key_change())
 
     asyncio.run(write())
     assert not missing.exists()
@@ -109,9 +109,9 @@ def test_a_locked_database_is_unavailable_and_then_serves_again(
             await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
             other.execute("BEGIN IMMEDIATE")
             with pytest.raises(RepositoryUnavailable, match="SQLITE_BUSY"):
-                await writer.apply(key())
+                await writer.apply(make_new_key_change())
             other.execute("ROLLBACK")
-            await writer.apply(key())
+            await writer.apply(make_new_key_change())
         finally:
             await keys.close()
 
@@ -119,7 +119,7 @@ def test_a_locked_database_is_unavailable_and_then_serves_again(
 
 
 @contextmanager
-def full_disk(size: int) -> Iterator[None]:
+def simulate_full_disk(size: int) -> Iterator[None]:
     """No file of this process may grow beyond the size: writing fails as on a full disk."""
     before = getrlimit(RLIMIT_FSIZE)
     handler = signal(SIGXFSZ, SIG_IGN)
@@ -140,10 +140,10 @@ def test_a_full_disk_is_unavailable_changes_nothing_and_heals(database: Path) ->
         reader = SqlKeyReader(keys)
         try:
             await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
-            with full_disk(64 * 1024), pytest.raises(RepositoryUnavailable):
-                await writer.apply(key(token=bytes(1024 * 1024)))
+            with simulate_full_disk(64 * 1024), pytest.raises(RepositoryUnavailable):
+                await writer.apply(make_new_key_change(token=bytes(1024 * 1024)))
             assert await reader.count_keys() == 0
-            await writer.apply(key())
+            await writer.apply(make_new_key_change())
             assert await reader.count_keys() == 1
         finally:
             await keys.close()
@@ -151,7 +151,7 @@ def test_a_full_disk_is_unavailable_changes_nothing_and_heals(database: Path) ->
     asyncio.run(script())
 
 
-def test_a_value_that_the_database_refuses_harms_no_one_else(database: Path) -> None:
+def test_a_value_that_the_database_rejects_does_not_affect_other_writes(database: Path) -> None:
     """A change with a value beyond all limits fails alone."""
 
     async def script() -> None:
@@ -160,7 +160,9 @@ def test_a_value_that_the_database_refuses_harms_no_one_else(database: Path) -> 
         try:
             await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
             results = await asyncio.gather(
-                writer.apply(key(head=bytes(8 * 1024 * 1024))), writer.apply(key()), return_exceptions=True
+                writer.apply(make_new_key_change(head=bytes(8 * 1024 * 1024))),
+                writer.apply(make_new_key_change()),
+                return_exceptions=True,
             )
         finally:
             await keys.close()
@@ -197,7 +199,7 @@ def test_a_value_of_another_type_is_refused(database: Path, edit: str) -> None:
     async def script() -> None:
         keys = SqliteDatabase(database)
         await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
-        await SqlKeyWriter(keys).apply(key())
+        await SqlKeyWriter(keys).apply(make_new_key_change())
         await keys.writer_thread.submit(lambda connection: connection.execute(edit).close())
         with pytest.raises(RecordError):
             await SqlKeyReader(keys).get_record(KEY)
@@ -212,7 +214,7 @@ def test_an_alias_of_another_type_is_refused(database: Path) -> None:
     async def script() -> None:
         keys = SqliteDatabase(database)
         await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
-        await SqlKeyWriter(keys).apply(key())
+        await SqlKeyWriter(keys).apply(make_new_key_change())
         edit = "INSERT INTO aliases VALUES (?, ?, 'alias/a', x'00')"
         await keys.writer_thread.submit(
             lambda connection: [
@@ -228,7 +230,7 @@ def test_an_alias_of_another_type_is_refused(database: Path) -> None:
     asyncio.run(script())
 
 
-def test_what_callers_are_told_holds_no_value(database: Path) -> None:
+def test_error_messages_contain_no_stored_values(database: Path) -> None:
     """The error names its kind only."""
 
     async def script() -> None:
@@ -244,7 +246,7 @@ def test_what_callers_are_told_holds_no_value(database: Path) -> None:
     asyncio.run(script())
 
 
-READ_ONLY = """
+READ_ONLY_PROGRAM = """
 import asyncio, os, sys
 from pathlib import Path
 from keystead.persistence.sqlite import SqliteDatabase
@@ -262,7 +264,7 @@ asyncio.run(read())
 """Says how many keys there are for each line, as a user who may not write."""
 
 
-def test_who_may_not_write_reads_what_others_write() -> None:
+def test_a_read_only_user_sees_the_writes_of_others() -> None:
     """As the storage service does, beside the front end and the coordinator."""
 
     async def script(path: Path, reader: Popen[str]) -> None:
@@ -278,12 +280,12 @@ def test_who_may_not_write_reads_what_others_write() -> None:
                 reader.stdin.flush()
                 assert reader.stdout.readline() == f"{expected}\n"
                 if not expected:
-                    await SqlKeyWriter(database).apply(key())
+                    await SqlKeyWriter(database).apply(make_new_key_change())
 
     with TemporaryDirectory() as folder:  # below no folder that only this user may enter
         path = Path(folder) / "keys.sqlite"
         sql.upgrade(path)
-        command = [sys.executable, "-c", READ_ONLY, str(path)]
+        command = [sys.executable, "-c", READ_ONLY_PROGRAM, str(path)]
         with Popen(command, stdin=PIPE, stdout=PIPE, text=True) as reader:
             asyncio.run(script(path, reader))
         path.parent.chmod(0o755)

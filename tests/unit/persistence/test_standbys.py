@@ -14,7 +14,7 @@ from keystead.persistence.standbys import PostgresqlStandbys
 from tests.postgresql import PostgresqlServer, running_server
 
 MAX_STALENESS_SECONDS = 3600.0
-WHO = "SELECT pg_is_in_recovery()"
+IS_STANDBY_SQL = "SELECT pg_is_in_recovery()"
 
 
 class SkippingClock(HostClock):
@@ -27,14 +27,14 @@ class SkippingClock(HostClock):
         return super().monotonic() + self.skipped
 
 
-async def until(holds: Callable[[], bool]) -> None:
+async def wait_for_condition(holds: Callable[[], bool]) -> None:
     """Return when something holds that other processes bring about."""
     while not holds():  # noqa: ASYNC110 - there is no event
         await asyncio.sleep(0.02)
 
 
 @asynccontextmanager
-async def followed(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandbys]:
+async def run_server_tracking(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandbys]:
     """Follow the servers within the block."""
     async with open_database_context(url) as database:
         standbys = open_standbys(url, database, database, clock, MAX_STALENESS_SECONDS)
@@ -47,9 +47,9 @@ async def followed(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandb
             await asyncio.wait((running,))
 
 
-async def reads_standby(standbys: PostgresqlStandbys) -> bool:
+async def is_reading_from_standby(standbys: PostgresqlStandbys) -> bool:
     """Return whether a standby answers a query."""
-    ((is_standby,),) = await standbys.fetch(WHO)
+    ((is_standby,),) = await standbys.fetch(IS_STANDBY_SQL)
     assert standbys.are_in_use() or not is_standby
     return bool(is_standby)
 
@@ -61,31 +61,34 @@ def test_a_standby_is_read_for_a_while_until_it_takes_over(monkeypatch: pytest.M
     async def script(server: PostgresqlServer, standby: PostgresqlServer) -> None:
         url = f"postgresql://keystead@/postgres?host={server.directory},{standby.directory}"
         clock = SkippingClock()
-        async with followed(url, clock) as standbys, followed(url.replace("keystead@", "blind@"), clock) as blind:
-            assert not await reads_standby(blind)
+        async with (
+            run_server_tracking(url, clock) as standbys,
+            run_server_tracking(url.replace("keystead@", "blind@"), clock) as blind,
+        ):
+            assert not await is_reading_from_standby(blind)
             while not standbys.are_in_use():  # until it was seen to be complete
                 await asyncio.sleep(0.5)
-                with server.frozen():
-                    await asyncio.wait((asyncio.create_task(until(standbys.are_in_use)),), timeout=3)
-            with server.frozen():
-                assert await reads_standby(standbys)
+                with server.freeze():
+                    await asyncio.wait((asyncio.create_task(wait_for_condition(standbys.are_in_use)),), timeout=3)
+            with server.freeze():
+                assert await is_reading_from_standby(standbys)
                 assert not blind.are_in_use()
                 clock.skipped = MAX_STALENESS_SECONDS
                 with monkeypatch.context() as impatient, pytest.raises(RepositoryUnavailable):  # noqa: PT012
                     impatient.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
-                    await standbys.fetch(WHO)
+                    await standbys.fetch(IS_STANDBY_SQL)
                 await asyncio.to_thread(standby.promote)
-                assert not await reads_standby(standbys)
+                assert not await is_reading_from_standby(standbys)
             server.stop()
 
     monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
     with running_server() as server:
         server.query("CREATE USER blind")
-        with server.standby() as standby:
+        with server.run_standby() as standby:
             asyncio.run(script(server, standby))
 
 
-def test_no_standby_is_followed_without_several_servers_or_without_time() -> None:
+def test_no_standby_is_tracked_with_one_server_or_zero_staleness() -> None:
     for url, longest in (("keys.sqlite", 59), ("postgresql://one/keys", 59), ("postgresql://one,two/keys", -1)):
         database = open_database(url)
         assert open_standbys(url, database, database, HostClock(), longest) is None

@@ -32,7 +32,7 @@ def database(tmp_path: Path) -> Path:
     return path
 
 
-class Holding:
+class BlockingWork:
     """Work that holds the writer until it may proceed."""
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Holding:
         self.begun.set()
         self.proceed.wait()
 
-    async def has_begun(self) -> None:
+    async def wait_until_started(self) -> None:
         """Return when the writer is held."""
         await asyncio.to_thread(self.begun.wait)
 
@@ -54,16 +54,16 @@ def add(number: int, connection: Connection) -> None:
     connection.execute("INSERT INTO domain_keys VALUES (?, 1, 1)", (number.to_bytes(16, "big"),))
 
 
-def numbers(path: Path) -> list[int]:
+def list_domain_key_numbers(path: Path) -> list[int]:
     """The domain keys that are there."""
     rows = connect_to_read(path).execute("SELECT id FROM domain_keys ORDER BY id").fetchall()
     return [int.from_bytes(row[0], "big") for row in rows]
 
 
-def test_what_waits_together_is_committed_together(database: Path) -> None:
+def test_queued_writes_share_a_commit(database: Path) -> None:
     """While one transaction is under way, all that comes waits for the next one, up to a limit."""
     statements: list[str] = []
-    holding = Holding()
+    holding = BlockingWork()
 
     def first(connection: Connection) -> None:
         connection.set_trace_callback(statements.append)
@@ -73,7 +73,7 @@ def test_what_waits_together_is_committed_together(database: Path) -> None:
         thread = WriterThread(database)
         try:
             held = thread.submit(first)
-            await holding.has_begun()
+            await holding.wait_until_started()
             waiting = [thread.submit(partial(add, number)) for number in range(MAX_WRITES_PER_TRANSACTION + 1)]
             holding.proceed.set()
             await asyncio.gather(held, *waiting)
@@ -81,11 +81,11 @@ def test_what_waits_together_is_committed_together(database: Path) -> None:
             thread.close()
 
     asyncio.run(script())
-    assert numbers(database) == list(range(MAX_WRITES_PER_TRANSACTION + 1))
+    assert list_domain_key_numbers(database) == list(range(MAX_WRITES_PER_TRANSACTION + 1))
     assert statements.count("COMMIT") == 3
 
 
-def test_who_waits_for_another_process_is_seen(database: Path) -> None:
+def test_a_waiting_writer_is_visible_to_other_processes(database: Path) -> None:
     """As long as he waits, and no longer: so the other one can leave him time."""
     turns, other = WriteQueue(database), connect_to_write(database)
 
@@ -105,10 +105,10 @@ def test_who_waits_for_another_process_is_seen(database: Path) -> None:
     assert not turns.has_waiting_writers()
     asyncio.run(script())
     assert not turns.has_waiting_writers()
-    assert numbers(database) == [1]
+    assert list_domain_key_numbers(database) == [1]
 
 
-def test_who_fails_takes_no_one_along(database: Path) -> None:
+def test_a_failed_write_does_not_affect_others(database: Path) -> None:
     """Errors of the work come back as they are; the database's come back as its being unavailable."""
 
     def conflict(connection: Connection) -> None:
@@ -129,18 +129,18 @@ def test_who_fails_takes_no_one_along(database: Path) -> None:
         assert [type(outcome) for outcome in outcomes] == [ConflictError, RepositoryUnavailable, type(None)]
 
     asyncio.run(script())
-    assert numbers(database) == [3]
+    assert list_domain_key_numbers(database) == [3]
 
 
-def test_who_ends_the_transaction_fails_all_that_shared_it(database: Path) -> None:
+def test_a_write_that_aborts_the_transaction_fails_all_writes_in_it(database: Path) -> None:
     """No caller gets a result that is not on disk, and the writer continues."""
-    holding = Holding()
+    holding = BlockingWork()
 
     async def script() -> None:
         thread = WriterThread(database)
         try:
             held = thread.submit(holding)
-            await holding.has_begun()
+            await holding.wait_until_started()
             together = [
                 thread.submit(lambda connection: add(1, connection)),
                 thread.submit(lambda connection: connection.execute("ROLLBACK").close()),
@@ -155,10 +155,10 @@ def test_who_ends_the_transaction_fails_all_that_shared_it(database: Path) -> No
         assert [type(outcome) for outcome in outcomes] == [RepositoryUnavailable] * 3
 
     asyncio.run(script())
-    assert numbers(database) == [3]
+    assert list_domain_key_numbers(database) == [3]
 
 
-def test_who_no_longer_waits_is_not_told(database: Path) -> None:
+def test_a_cancelled_caller_does_not_affect_others(database: Path) -> None:
     """A cancelled caller changes nothing for the others."""
 
     async def script() -> None:
@@ -171,7 +171,7 @@ def test_who_no_longer_waits_is_not_told(database: Path) -> None:
             thread.close()
 
     asyncio.run(script())
-    assert numbers(database) == [1, 2]
+    assert list_domain_key_numbers(database) == [1, 2]
 
 
 def fill(connection: Connection) -> None:
@@ -211,7 +211,7 @@ def test_nobody_can_commit_during_a_checkpoint(database: Path, monkeypatch: pyte
     assert database.stat().st_size > 2 * MAX_WAL_BYTES
 
 
-def test_what_a_savepoint_copies_stays_in_memory(database: Path) -> None:
+def test_savepoint_journals_stay_in_memory(database: Path) -> None:
     """SQLite would write the pages of larger works to a temporary file, which it deletes at once."""
 
     def change_all(connection: Connection) -> list[str]:

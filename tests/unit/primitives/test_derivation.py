@@ -19,7 +19,9 @@ from keystead.primitives.sealing import MAX_DERIVED_BYTES, derive_block, derive_
     st.binary(max_size=300),
     st.integers(1, 64),
 )
-def test_it_equals_the_library_s_kdf(key: bytes, label: DomainSeparationLabel, context: bytes, size: int) -> None:
+def test_derivation_matches_the_kdf_of_the_library(
+    key: bytes, label: DomainSeparationLabel, context: bytes, size: int
+) -> None:
     """KBKDF with HMAC-SHA-512 and an 8-bit counter after the fixed input."""
     fixed = label.value + b"\x00" + context + (8 * size).to_bytes(2, "big")
     standard = KBKDFHMAC(

@@ -13,7 +13,7 @@ from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.attestation import Platform, encode_public_key
 
 PLATFORM = Platform()
-SHORT = encode_public_key(rsa.generate_private_key(65537, 1024).public_key())  # noqa: S505 - what is refused
+SHORT_RSA_PUBLIC_KEY = encode_public_key(rsa.generate_private_key(65537, 1024).public_key())  # noqa: S505 - what is refused
 
 
 @pytest.mark.parametrize("size", [0, 1, 15, 16, 17, 32, 4096])
@@ -33,7 +33,7 @@ def test_key_and_vector_are_random() -> None:
     once, again = (encrypt_enveloped_data(PLATFORM.public_key, b"plaintext" * 4, SystemRandomness()) for _ in range(2))
     assert once != again
     assert b"plaintext" not in once
-    assert PLATFORM.decrypted(once) == PLATFORM.decrypted(again)
+    assert PLATFORM.decrypt_envelope(once) == PLATFORM.decrypt_envelope(again)
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_key_and_vector_are_random() -> None:
         b"",
         b"key",
         encode_public_key(ec.generate_private_key(ec.SECP384R1()).public_key()),
-        SHORT,
+        SHORT_RSA_PUBLIC_KEY,
     ],
     ids=["nothing", "no key", "a curve", "1,024 bits"],
 )

@@ -36,7 +36,7 @@ def test_only_the_recipient_opens_with_the_same_info(info: bytes, plaintext: byt
             wrong()
 
 
-def test_a_key_follows_from_its_secret() -> None:
+def test_a_key_is_derived_from_its_secret() -> None:
     """A secret of the wrong size is refused."""
     again = RecipientKey.from_secret(Secret.from_buffer(bytearray(KEY.get_secret().view)))
     assert again.public_key == KEY.public_key

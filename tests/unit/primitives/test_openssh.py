@@ -34,31 +34,33 @@ MESSAGE = b"a change request"
 SIGNATURE = KEY.sign(NAMESPACE, MESSAGE)
 
 
-def _ssh_keygen(*arguments: str, message: bytes = b"") -> bool:
+def _run_ssh_keygen(*arguments: str, message: bytes = b"") -> bool:
     return subprocess.run(["ssh-keygen", *arguments], input=message, capture_output=True, check=False).returncode == 0
 
 
-def _ssh_keygen_verifies(folder: Path, public_line: str, signature: bytes, message: bytes) -> bool:
+def _is_verified_by_ssh_keygen(folder: Path, public_line: str, signature: bytes, message: bytes) -> bool:
     (folder / "allowed").write_text(f"operator {public_line}\n")
     (folder / "signature").write_text(armor(signature))
     allowed, signed = str(folder / "allowed"), str(folder / "signature")
-    return _ssh_keygen("-Y", "verify", "-f", allowed, "-I", "operator", "-n", NAMESPACE, "-s", signed, message=message)
+    return _run_ssh_keygen(
+        "-Y", "verify", "-f", allowed, "-I", "operator", "-n", NAMESPACE, "-s", signed, message=message
+    )
 
 
 def test_ssh_keygen_verifies_our_signature(tmp_path: Path) -> None:
     """And refuses it for another message."""
-    assert _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE)
-    assert not _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE + b"!")
-    assert not _ssh_keygen_verifies(tmp_path, OTHER.openssh_public_key, SIGNATURE, MESSAGE)
+    assert _is_verified_by_ssh_keygen(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE)
+    assert not _is_verified_by_ssh_keygen(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE + b"!")
+    assert not _is_verified_by_ssh_keygen(tmp_path, OTHER.openssh_public_key, SIGNATURE, MESSAGE)
 
 
 def test_we_verify_signatures_of_ssh_keygen(tmp_path: Path) -> None:
     """And load its key files."""
-    assert _ssh_keygen("-q", "-t", "ed25519", "-N", "", "-C", "an operator", "-f", str(tmp_path / "key"))
+    assert _run_ssh_keygen("-q", "-t", "ed25519", "-N", "", "-C", "an operator", "-f", str(tmp_path / "key"))
     key = OperatorKey.load((tmp_path / "key").read_bytes(), "an operator")
     assert key.openssh_public_key == (tmp_path / "key.pub").read_text().strip()
     (tmp_path / "message").write_bytes(MESSAGE)
-    assert _ssh_keygen("-Y", "sign", "-f", str(tmp_path / "key"), "-n", NAMESPACE, str(tmp_path / "message"))
+    assert _run_ssh_keygen("-Y", "sign", "-f", str(tmp_path / "key"), "-n", NAMESPACE, str(tmp_path / "message"))
     signature = dearmor((tmp_path / "message.sig").read_text())
     verify_sshsig(key.public_key, NAMESPACE, MESSAGE, signature)
     assert signature == key.sign(NAMESPACE, MESSAGE)
@@ -71,7 +73,7 @@ def test_signatures_over_sha_256_are_accepted(tmp_path: Path) -> None:
     path.write_bytes(KEY.dump())
     (tmp_path / "message").write_bytes(MESSAGE)
     sign = ("-Y", "sign", "-O", "hashalg=sha256", "-f", str(path), "-n", NAMESPACE, str(tmp_path / "message"))
-    assert _ssh_keygen(*sign)
+    assert _run_ssh_keygen(*sign)
     signature = dearmor((tmp_path / "message.sig").read_text())
     assert b"sha256" in signature
     verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature)
@@ -80,7 +82,7 @@ def test_signatures_over_sha_256_are_accepted(tmp_path: Path) -> None:
             verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature.replace(b"sha256", other))
 
 
-def _reserving(signed: bytes, told: bytes) -> bytes:
+def _sign_with_reserved_field(signed: bytes, told: bytes) -> bytes:
     """Return a signature whose reserved field may differ from the signed one."""
     raw = KEY._key.sign(build_signed_data(NAMESPACE, MESSAGE, reserved=signed))  # noqa: SLF001 - it signs no such thing
     parts = (
@@ -95,10 +97,10 @@ def _reserving(signed: bytes, told: bytes) -> bytes:
 
 def test_the_reserved_field_is_verified(tmp_path: Path) -> None:
     """Otherwise anyone could change a signature, and the hash of the document that contains it."""
-    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, _reserving(b"a tag", b"a tag"))
-    added = _reserving(b"", b"a tag")
-    assert _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, added, MESSAGE)
-    for signature in (added, _reserving(b"a tag", b""), _reserving(b"a tag", b"a bag")):
+    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, _sign_with_reserved_field(b"a tag", b"a tag"))
+    added = _sign_with_reserved_field(b"", b"a tag")
+    assert _is_verified_by_ssh_keygen(tmp_path, KEY.openssh_public_key, added, MESSAGE)
+    for signature in (added, _sign_with_reserved_field(b"a tag", b""), _sign_with_reserved_field(b"a tag", b"a bag")):
         with pytest.raises(SignatureError):
             verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature)
 
@@ -109,11 +111,11 @@ def test_ssh_keygen_reads_our_key_file(tmp_path: Path) -> None:
     path.touch(mode=0o600)
     path.write_bytes(KEY.dump())
     (tmp_path / "message").write_bytes(MESSAGE)
-    assert _ssh_keygen("-Y", "sign", "-f", str(path), "-n", NAMESPACE, str(tmp_path / "message"))
+    assert _run_ssh_keygen("-Y", "sign", "-f", str(path), "-n", NAMESPACE, str(tmp_path / "message"))
     verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, dearmor((tmp_path / "message.sig").read_text()))
 
 
-def _fido_signature(key: Ed25519PrivateKey, public: OperatorPublicKey, *flags: int) -> bytes:
+def _make_fido_signature(key: Ed25519PrivateKey, public: OperatorPublicKey, *flags: int) -> bytes:
     """Sign like a FIDO device (PROTOCOL.u2f, PROTOCOL.sshsig). Without flags, nothing confirms a touch."""
     hashed = encode_ssh_string(hashlib.sha512(MESSAGE).digest())
     signed = (
@@ -142,22 +144,22 @@ def test_a_touched_device_signs(tmp_path: Path) -> None:
     device = Ed25519PrivateKey.generate()
     public = OperatorPublicKey(kind=FIDO_KEY_TYPE, ed25519=device.public_key().public_bytes_raw(), application="ssh:")
     assert OperatorPublicKey.from_line(public.to_line("token")) == public
-    signature = _fido_signature(device, public, 1)
+    signature = _make_fido_signature(device, public, 1)
     verify_sshsig(public, NAMESPACE, MESSAGE, signature)
-    assert _ssh_keygen_verifies(tmp_path, public.to_line(), signature, MESSAGE)
-    for untouched in (_fido_signature(device, public, 0), _fido_signature(device, public)):
+    assert _is_verified_by_ssh_keygen(tmp_path, public.to_line(), signature, MESSAGE)
+    for untouched in (_make_fido_signature(device, public, 0), _make_fido_signature(device, public)):
         with pytest.raises(SignatureError, match="touched"):
             verify_sshsig(public, NAMESPACE, MESSAGE, untouched)
 
 
 DEVICE = FidoDevice(1)
-BY_DEVICE = DEVICE.signature(build_signed_data(NAMESPACE, MESSAGE))
-WRONG_BY_DEVICE = {
-    "the counter is cut off": (BY_DEVICE[:-4], "not an Ed25519 signature"),
-    "flags and counter are left out": (BY_DEVICE[:-5], "not touched"),
-    "the signature is cut off": (BY_DEVICE[:-6], "truncated"),
-    "bytes follow the counter": (BY_DEVICE + b".", "not an Ed25519 signature"),
-    "the counter was changed": (BY_DEVICE[:-1] + b".", "does not verify"),
+DEVICE_SIGNATURE = DEVICE.make_signature(build_signed_data(NAMESPACE, MESSAGE))
+INVALID_DEVICE_SIGNATURES = {
+    "the counter is cut off": (DEVICE_SIGNATURE[:-4], "not an Ed25519 signature"),
+    "flags and counter are left out": (DEVICE_SIGNATURE[:-5], "not touched"),
+    "the signature is cut off": (DEVICE_SIGNATURE[:-6], "truncated"),
+    "bytes follow the counter": (DEVICE_SIGNATURE + b".", "not an Ed25519 signature"),
+    "the counter was changed": (DEVICE_SIGNATURE[:-1] + b".", "does not verify"),
     "it is the kind that files have": (
         encode_ssh_string(b"ssh-ed25519") + encode_ssh_string(bytes(64)),
         "does not match its key",
@@ -165,10 +167,10 @@ WRONG_BY_DEVICE = {
 }
 
 
-@pytest.mark.parametrize(("wire", "told"), WRONG_BY_DEVICE.values(), ids=WRONG_BY_DEVICE)
-def test_a_device_s_signature_has_one_form(wire: bytes, told: str) -> None:
+@pytest.mark.parametrize(("wire", "told"), INVALID_DEVICE_SIGNATURES.values(), ids=INVALID_DEVICE_SIGNATURES)
+def test_a_device_signature_has_one_canonical_encoding(wire: bytes, told: str) -> None:
     """Missing, added and changed bytes are refused."""
-    verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, encode_sshsig(DEVICE.public, NAMESPACE, BY_DEVICE))
+    verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, encode_sshsig(DEVICE.public, NAMESPACE, DEVICE_SIGNATURE))
     with pytest.raises(SignatureError, match=told):
         verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, encode_sshsig(DEVICE.public, NAMESPACE, wire))
 
@@ -194,7 +196,7 @@ def test_a_flipped_bit_anywhere_is_refused() -> None:
             verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, bytes(forged))
 
 
-def test_a_signature_has_one_form() -> None:
+def test_a_signature_has_one_canonical_encoding() -> None:
     """Bytes cannot move between its fields."""
     split = SIGNATURE[:-68] + struct.pack(">I", 59) + SIGNATURE[-64:]
     with pytest.raises(SignatureError):
@@ -246,7 +248,7 @@ def test_invalid_key_files_are_refused(tmp_path: Path) -> None:
     with pytest.raises(FormatError):
         OperatorKey.load(b"garbage")
     for name, algorithm, passphrase in (("ecdsa", "ecdsa", ""), ("locked", "ed25519", "long passphrase")):
-        assert _ssh_keygen("-q", "-t", algorithm, "-N", passphrase, "-f", str(tmp_path / name))
+        assert _run_ssh_keygen("-q", "-t", algorithm, "-N", passphrase, "-f", str(tmp_path / name))
         with pytest.raises(FormatError):
             OperatorKey.load((tmp_path / name).read_bytes())
 

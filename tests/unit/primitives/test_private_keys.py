@@ -18,7 +18,7 @@ from keystead.errors import FormatError, SealError, SignatureError
 from keystead.primitives import private_keys, public_keys
 from keystead.primitives.private_keys import RSA_BITS, PrivateKey
 from keystead.primitives.secret import Secret, move_to_buffer
-from tests.simulators.fixed_rsa_keys import private_key
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key
 from tests.simulators.key_import import encode_pkcs8
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -28,10 +28,10 @@ CURVES = {
     "ECC_NIST_P521": (ec.SECP521R1(), 66),
     "ECC_SECG_P256K1": (ec.SECP256K1(), 32),
 }
-SEEDED = tuple(spec for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC if spec not in RSA_BITS)
+SEED_BASED_SPECS = tuple(spec for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC if spec not in RSA_BITS)
 
 
-class Scripted:
+class ScriptedRandomness:
     """Randomness that starts with given bytes."""
 
     def __init__(self, *parts: bytes) -> None:
@@ -46,10 +46,13 @@ class Scripted:
             self.rest.fill(buffer)
 
 
-@pytest.mark.parametrize("spec", SEEDED)
-def test_material_follows_from_the_randomness(spec: str) -> None:
+@pytest.mark.parametrize("spec", SEED_BASED_SPECS)
+def test_material_is_determined_by_the_random_generator(spec: str) -> None:
     """And has the size of its spec."""
-    with private_keys.generate(spec, Scripted()) as one, private_keys.generate(spec, Scripted()) as other:
+    with (
+        private_keys.generate(spec, ScriptedRandomness()) as one,
+        private_keys.generate(spec, ScriptedRandomness()) as other,
+    ):
         assert len(one) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC[spec]
         assert one.equals(other)
         assert private_keys.derive_public_key(spec, one.view) == private_keys.derive_public_key(spec, other.view)
@@ -62,7 +65,7 @@ def test_invalid_scalars_are_drawn_again(spec: str) -> None:
     order = curve.group_order
     refused = (bytes(size), order.to_bytes(size, "big"), (order + 1).to_bytes(size, "big"))
     highest = (order - 1).to_bytes(size, "big")
-    with private_keys.generate(spec, Scripted(*refused, highest)) as scalar:
+    with private_keys.generate(spec, ScriptedRandomness(*refused, highest)) as scalar:
         assert bytes(scalar.view) == highest
 
 
@@ -91,15 +94,15 @@ def test_an_rsa_key_is_stored_as_pkcs_8() -> None:
         public_keys.encrypt(private_keys.derive_public_key("RSA_2048", material), "RSAES_OAEP_SHA_1", bytes(215))
 
 
-def test_errors_are_our_own() -> None:
+def test_library_errors_are_translated() -> None:
     """The library's exceptions are converted."""
-    with private_keys.generate("ECC_NIST_P256", Scripted()) as scalar:
+    with private_keys.generate("ECC_NIST_P256", ScriptedRandomness()) as scalar:
         public = private_keys.derive_public_key("ECC_NIST_P256", scalar.view)
         with pytest.raises(SignatureError):
             public_keys.verify(public, "ECDSA_SHA_256", "RAW", b"", b"")
         with pytest.raises(FormatError):
             PrivateKey("ECC_NIST_P256", scalar.view).derive_shared_secret(b"no key")
-    with private_keys.generate("ML_KEM_768", Scripted()) as seed, pytest.raises(SealError):
+    with private_keys.generate("ML_KEM_768", ScriptedRandomness()) as seed, pytest.raises(SealError):
         PrivateKey("ML_KEM_768", seed.view).decapsulate(b"short")
 
 
@@ -143,7 +146,7 @@ def test_other_imported_keys_keep_their_form() -> None:
     assert private_keys.import_pkcs8("RSA_2048", made) == made
 
 
-def _wrong() -> dict[str, tuple[str, bytes]]:
+def _make_invalid_import_cases() -> dict[str, tuple[str, bytes]]:
     p256, p384 = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP384R1())
     good, other = encode_pkcs8(p256), encode_pkcs8(ec.generate_private_key(ec.SECP256R1()))
     old = (Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption())
@@ -178,10 +181,10 @@ def _wrong() -> dict[str, tuple[str, bytes]]:
     }
 
 
-WRONG = _wrong()
+INVALID_IMPORT_CASES = _make_invalid_import_cases()
 
 
-@pytest.mark.parametrize(("spec", "encoded"), WRONG.values(), ids=WRONG)
+@pytest.mark.parametrize(("spec", "encoded"), INVALID_IMPORT_CASES.values(), ids=INVALID_IMPORT_CASES)
 def test_keys_of_another_spec_are_not_imported(spec: str, encoded: bytes) -> None:
     """With an error of our own."""
     with pytest.raises(FormatError):
@@ -213,7 +216,7 @@ def test_material_from_elsewhere_is_checked() -> None:
     for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC:
         rsa_key = spec in RSA_BITS
         made = (
-            Secret.from_buffer(bytearray(private_key(spec=spec)))
+            Secret.from_buffer(bytearray(load_fixed_private_key(spec=spec)))
             if rsa_key
             else private_keys.generate(spec, SeededRandomness(1, spec))
         )
@@ -229,7 +232,7 @@ def test_material_from_elsewhere_is_checked() -> None:
                 private_keys.validate_material(spec, made.view)
 
 
-def _refuses_to_test_for_primes(
+def _load_key_without_primality_test(
     encoded: bytes, password: None, *, unsafe_skip_rsa_key_validation: bool = False
 ) -> object:
     assert unsafe_skip_rsa_key_validation
@@ -239,7 +242,7 @@ def _refuses_to_test_for_primes(
 def test_rsa_keys_of_unsupported_sizes_are_refused_early(monkeypatch: pytest.MonkeyPatch) -> None:
     """Testing their primes could block a module for a minute."""
     made = private_keys.generate_rsa("RSA_2048")
-    monkeypatch.setattr(private_keys, "load_der_private_key", _refuses_to_test_for_primes)
+    monkeypatch.setattr(private_keys, "load_der_private_key", _load_key_without_primality_test)
     with pytest.raises(FormatError, match="different key spec"):
         private_keys.import_pkcs8("RSA_3072", made)
 
@@ -251,7 +254,7 @@ def test_rsa_primes_of_the_wrong_size_are_refused_early(p: int, q: int, monkeypa
     public = rsa.RSAPublicNumbers(private_keys.RSA_PUBLIC_EXPONENT, first * second)
     hostile = rsa.RSAPrivateNumbers(first, second, 3, 1, 1, 1, public).private_key(unsafe_skip_rsa_key_validation=True)
     written = hostile.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-    monkeypatch.setattr(private_keys, "load_der_private_key", _refuses_to_test_for_primes)
+    monkeypatch.setattr(private_keys, "load_der_private_key", _load_key_without_primality_test)
     with pytest.raises(FormatError, match="primes of the wrong size"):
         private_keys.import_pkcs8("RSA_2048", written)
 

@@ -11,7 +11,7 @@ from keystead.primitives.process_hardening import HardeningStatus
 
 # Both sides give up the superuser's rights if they have them. That alone hides a process's memory, which is undone
 # before hardening, so that it is the hardening that is tried.
-_AS_A_USER = """
+_UNPRIVILEGED_PREAMBLE = """
 import ctypes, os, sys
 from keystead.primitives.process_hardening import harden_process
 libc = ctypes.CDLL(None, use_errno=True)
@@ -19,8 +19,8 @@ if os.geteuid() == 0:
     os.setgid(65534), os.setuid(65534)
 libc.prctl(4, 1, 0, 0, 0)
 """
-HARDENED = (
-    _AS_A_USER
+HARDENED_PROGRAM = (
+    _UNPRIVILEGED_PREAMBLE
     + """
 achieved = harden_process(strict=False)
 print(achieved.no_core, achieved.not_dumpable, achieved.no_debugger, achieved.no_new_privileges, end=" ")
@@ -28,8 +28,8 @@ print(achieved.no_superuser, flush=True)
 sys.stdin.read()
 """
 )
-ATTACH = (
-    _AS_A_USER
+PTRACE_ATTACH_PROGRAM = (
+    _UNPRIVILEGED_PREAMBLE
     + """
 attached = libc.ptrace(16, int(sys.argv[1]), None, None) == 0
 try:
@@ -51,12 +51,16 @@ def readable_source(tmp_path: Path) -> dict[str, str]:
 def test_no_process_of_the_same_user_can_attach_or_read(readable_source: dict[str, str]) -> None:
     """Neither with ptrace nor through /proc/PID/mem. No core is dumped."""
     with subprocess.Popen(
-        [sys.executable, "-c", HARDENED], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=readable_source
+        [sys.executable, "-c", HARDENED_PROGRAM],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=readable_source,
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline().split() == ["True"] * 5
         attempt = subprocess.run(
-            [sys.executable, "-c", ATTACH, str(process.pid)],
+            [sys.executable, "-c", PTRACE_ATTACH_PROGRAM, str(process.pid)],
             capture_output=True,
             text=True,
             check=True,
@@ -81,7 +85,7 @@ def test_missing_protections_are_named() -> None:
     assert achieved.list_missing() == ("locked", "secret_memory")
 
 
-STRICT = """
+STRICT_MODE_PROGRAM = """
 from keystead.primitives import secret as arena
 arena._map_secret_memory = lambda size: None
 from keystead.errors import OperatorError
@@ -95,11 +99,11 @@ except OperatorError as error:
 
 def test_strict_refuses_to_start_without_secret_memory() -> None:
     """The error names the missing protection."""
-    done = subprocess.run([sys.executable, "-c", STRICT], capture_output=True, text=True, check=True)
+    done = subprocess.run([sys.executable, "-c", STRICT_MODE_PROGRAM], capture_output=True, text=True, check=True)
     assert "secret_memory" in done.stdout
 
 
-LOCKED = """
+MEMORY_LOCK_PROGRAM = """
 import resource, sys
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (65536, 65536))
 from keystead.primitives import process_hardening as hardening
@@ -110,5 +114,5 @@ print(*[hardening._can_lock_unlimited_memory(status | {"CapEff": hex(mask)}) for
 
 def test_memory_is_locked_only_where_that_cannot_fail_later() -> None:
     """With a limit and without the capability to exceed it, memory is not locked as a whole."""
-    done = subprocess.run([sys.executable, "-c", LOCKED], capture_output=True, text=True, check=True)
+    done = subprocess.run([sys.executable, "-c", MEMORY_LOCK_PROGRAM], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "True"]

@@ -10,7 +10,7 @@ import pytest
 
 from keystead.primitives.seccomp import ALLOWED_SYSCALLS
 
-WAYS_OUT = """
+ESCAPE_ATTEMPTS_SOURCE = """
 import ctypes, fcntl, json, mmap, os, socket
 from keystead.primitives.process_hardening import harden_process
 assert harden_process(strict=False, confined=True).confined
@@ -46,7 +46,7 @@ ways = {
 }
 """
 """The ways out, by what each would do. Without the filter the first would end the program; none does harm."""
-TRIED = """
+RUN_ESCAPE_ATTEMPTS_SOURCE = """
 told = {}
 for name, way in ways.items():
     try:
@@ -56,7 +56,7 @@ for name, way in ways.items():
         told[name] = error.errno
 print(json.dumps(told))
 """
-WORK = """
+MODULE_WORKLOAD_PROGRAM = """
 import asyncio, signal, sys, tempfile, threading
 from pathlib import Path
 import uvloop
@@ -103,7 +103,7 @@ def _run(program: str, *arguments: str) -> str:
 
 def test_other_system_calls_fail() -> None:
     """With EPERM, or ENOSYS where the C library falls back to an older call."""
-    told = json.loads(_run(WAYS_OUT + TRIED))
+    told = json.loads(_run(ESCAPE_ATTEMPTS_SOURCE + RUN_ESCAPE_ATTEMPTS_SOURCE))
     assert len(told) > 1
     young = {"start another process by the newest call", "have other calls made by the kernel"}
     assert told == {name: ENOSYS if name in young else EPERM for name in told}
@@ -111,7 +111,7 @@ def test_other_system_calls_fail() -> None:
 
 def test_a_module_s_system_calls_succeed(tmp_path: Path) -> None:
     """Threads, Unix sockets, signals to itself, files and the cryptography library."""
-    assert _run(WORK, str(tmp_path)) == "all done\n"
+    assert _run(MODULE_WORKLOAD_PROGRAM, str(tmp_path)) == "all done\n"
 
 
 OLDER_PYTHON_BUILD = """
@@ -141,7 +141,7 @@ def test_the_list_of_system_calls_is_short() -> None:
     assert len(ALLOWED_SYSCALLS) <= 63
 
 
-ELSEWHERE = """
+UNSUPPORTED_PLATFORM_PROGRAM = """
 import platform, socket, sys
 from keystead.primitives.process_hardening import harden_process
 exec(sys.argv[1])
@@ -158,4 +158,4 @@ print(achieved.confined)
 )
 def test_unsupported_platforms_have_no_filter(place: str) -> None:
     """And the process reports that."""
-    assert _run(ELSEWHERE, place) == "False\n"
+    assert _run(UNSUPPORTED_PLATFORM_PROGRAM, place) == "False\n"

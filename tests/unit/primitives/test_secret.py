@@ -125,7 +125,7 @@ def test_memory_is_at_least_locked() -> None:
     assert get_arena().is_locked
 
 
-_LOCKED = """
+_LOCKED_MEMORY_PROGRAM = """
 from keystead.primitives import secret as arena
 arena._map_secret_memory = lambda size: None
 from keystead.primitives.secret import Secret, get_arena
@@ -137,11 +137,11 @@ print(get_arena().is_secret_memory, get_arena().is_locked)
 
 def test_without_memfd_secret_memory_is_locked() -> None:
     """On older kernels. The arena reports it."""
-    done = subprocess.run([sys.executable, "-c", _LOCKED], capture_output=True, text=True, check=True)
+    done = subprocess.run([sys.executable, "-c", _LOCKED_MEMORY_PROGRAM], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "True"]
 
 
-_WITHHELD = """
+_WITHHELD_PAGES_PROGRAM = """
 import mmap, os
 real = mmap.mmap
 def withheld(descriptor, size, flags):
@@ -158,12 +158,12 @@ mmap.mmap = withheld
 
 def test_pages_that_the_kernel_withholds_do_not_end_the_process() -> None:
     """As when other processes of the user have reached the limit. Pages beyond the end of a file fail alike."""
-    program = _LOCKED.replace("arena._map_secret_memory = lambda size: None", _WITHHELD)
+    program = _LOCKED_MEMORY_PROGRAM.replace("arena._map_secret_memory = lambda size: None", _WITHHELD_PAGES_PROGRAM)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "True"]
 
 
-_DROPPED_DURING_FORK = """
+_DROP_DURING_FORK_PROGRAM = """
 import os
 secrets = []
 os.register_at_fork(after_in_child=secrets.clear)
@@ -177,5 +177,5 @@ print(os.waitstatus_to_exitcode(os.wait()[1]))
 
 def test_a_child_survives_dropping_a_secret_in_an_earlier_fork_hook() -> None:
     """The garbage collector can do that in the hook of ``threading``, when the parent's memory is already unmapped."""
-    done = subprocess.run([sys.executable, "-c", _DROPPED_DURING_FORK], capture_output=True, text=True, check=True)
+    done = subprocess.run([sys.executable, "-c", _DROP_DURING_FORK_PROGRAM], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["0"]

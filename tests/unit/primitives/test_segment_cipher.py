@@ -17,19 +17,19 @@ TINK_STREAM = bytes.fromhex(
     "d0eb71f88a8687f725d9849a589607427ba91dfb6eac77"
 )
 """201 bytes, encrypted by Tink 1.16.1: AES-GCM-HKDF, segments of 256 bytes, associated data ``purpose 201``."""
-SEGMENT = 256
+TINK_SEGMENT_BYTES = 256
 
 
 def test_a_stream_of_tink_opens() -> None:
     """Key derivation, nonces and layout are those of Tink."""
     cipher = SegmentCipher(TINK_KEY, TINK_STREAM[:HEADER_BYTES], b"purpose 201")
-    first = cipher.decrypt(0, TINK_STREAM[HEADER_BYTES:SEGMENT], last=False)
-    second = cipher.decrypt(1, TINK_STREAM[SEGMENT:], last=True)
+    first = cipher.decrypt(0, TINK_STREAM[HEADER_BYTES:TINK_SEGMENT_BYTES], last=False)
+    second = cipher.decrypt(1, TINK_STREAM[TINK_SEGMENT_BYTES:], last=True)
     assert first + second == bytes(range(201))
 
 
 @pytest.mark.parametrize(("number", "last"), [(1, False), (0, True)])
-def test_a_segment_opens_only_in_its_place(number, last):
+def test_a_segment_opens_only_at_its_position(number, last):
     """Neither as another one, nor as the last one if more follow."""
     cipher = SegmentCipher(KEY, generate_stream_header(SystemRandomness()), b"")
     sealed = cipher.encrypt(0, b"plaintext", last=False)

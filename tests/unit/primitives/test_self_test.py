@@ -17,31 +17,31 @@ def test_the_primitives_pass() -> None:
     self_test.run_self_tests()
 
 
-def _flipped(answer: bytes) -> bytes:
+def _flip_first_bit(answer: bytes) -> bytes:
     return bytes((answer[0] ^ 1,)) + answer[1:]
 
 
 class _BrokenMac(Mac):
     def compute_tag(self, *parts: bytes | bytearray | memoryview) -> bytes:
-        return _flipped(super().compute_tag(*parts))
+        return _flip_first_bit(super().compute_tag(*parts))
 
 
 class _BrokenCipher(FrameCipher):
     def seal(self, sequence: int, header: bytes, plaintext: bytes | bytearray | memoryview) -> bytes:
-        return _flipped(super().seal(sequence, header, plaintext))
+        return _flip_first_bit(super().seal(sequence, header, plaintext))
 
 
 class _BrokenIdentity(IdentityKey):
     def sign(self, label: DomainSeparationLabel, message: bytes) -> bytes:
-        return _flipped(super().sign(label, message))
+        return _flip_first_bit(super().sign(label, message))
 
 
 class _BrokenEd25519(IdentityKey):
     def sign_ed25519(self, label: DomainSeparationLabel, message: bytes) -> bytes:
-        return _flipped(super().sign_ed25519(label, message))
+        return _flip_first_bit(super().sign_ed25519(label, message))
 
 
-class _DeafCipher(FrameCipher):
+class _WrongPlaintextCipher(FrameCipher):
     def open(self, sequence: int, header: bytes, ciphertext: bytes | bytearray | memoryview) -> bytearray:
         return bytearray(super().open(sequence, header, ciphertext)[::-1])
 
@@ -57,7 +57,7 @@ class _BrokenRecipient(RecipientKey):
         raise SealError("broken")
 
 
-class _DeafRecipient(RecipientKey):
+class _WrongPlaintextRecipient(RecipientKey):
     def open(self, info: bytes, sealed: bytes) -> Secret:
         opened = super().open(info, sealed)
         opened.view[0] ^= 1
@@ -70,31 +70,31 @@ class _OtherRecipient(RecipientKey):
         super().__init__(secret)
 
 
-def _broken_derive(*arguments: object) -> None:
+def _derive_incorrectly(*arguments: object) -> None:
     """Derive nothing."""
 
 
-BROKEN = {
+BROKEN_PRIMITIVES = {
     "SHA-256": ("sha256", lambda *parts: bytes(32)),
     "HMAC-SHA-256": ("Mac", _BrokenMac),
-    "key derivation": ("derive", _broken_derive),
+    "key derivation": ("derive", _derive_incorrectly),
     "sealing": ("seal", lambda *arguments: b"abc"),
     "opening": ("unseal", lambda *arguments: b"xyz"),
     "frames": ("FrameCipher", _BrokenCipher),
-    "opening frames": ("FrameCipher", _DeafCipher),
+    "opening frames": ("FrameCipher", _WrongPlaintextCipher),
     "signatures": ("IdentityKey", _BrokenIdentity),
     "Ed25519 signatures": ("IdentityKey", _BrokenEd25519),
     "ML-DSA-65 keys": ("IdentityKey", _OtherMlDsa),
     "HPKE": ("RecipientKey", _BrokenRecipient),
-    "opening by HPKE": ("RecipientKey", _DeafRecipient),
+    "opening by HPKE": ("RecipientKey", _WrongPlaintextRecipient),
     "keys of HPKE": ("RecipientKey", _OtherRecipient),
 }
 
 
-@pytest.mark.parametrize("name", BROKEN)
+@pytest.mark.parametrize("name", BROKEN_PRIMITIVES)
 def test_a_broken_primitive_is_detected(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each one alone."""
-    attribute, broken = BROKEN[name]
+    attribute, broken = BROKEN_PRIMITIVES[name]
     monkeypatch.setattr(self_test, attribute, broken)
     with pytest.raises(OperatorError, match="self test"):
         self_test.run_self_tests()

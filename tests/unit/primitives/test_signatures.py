@@ -14,17 +14,17 @@ from keystead.primitives.signatures import (
     verify,
     verify_ed25519,
 )
-from tests.simulators.quick_signatures import MLDSA65_SIZE
+from tests.simulators.quick_signatures import MLDSA65_SIGNATURE_BYTES
 
 KEY = IdentityKey.generate(SystemRandomness())
 OTHER = IdentityKey.generate(SystemRandomness())
 SIGNATURE = KEY.sign(DomainSeparationLabel.PROMISE, b"message")
-OTHERS = OTHER.sign(DomainSeparationLabel.PROMISE, b"message")
+OTHER_KEY_SIGNATURE = OTHER.sign(DomainSeparationLabel.PROMISE, b"message")
 
 
 def test_a_signature_verifies() -> None:
     """Both algorithms, over label, zero byte and message."""
-    assert len(SIGNATURE) == ED25519_SIGNATURE_BYTES + MLDSA65_SIZE
+    assert len(SIGNATURE) == ED25519_SIGNATURE_BYTES + MLDSA65_SIGNATURE_BYTES
     verify(KEY.public_key, DomainSeparationLabel.PROMISE, b"message", SIGNATURE)
     alone = KEY.sign_ed25519(DomainSeparationLabel.PROMISE, b"message")
     verify_ed25519(KEY.public_key.ed25519, DomainSeparationLabel.PROMISE, b"message", alone)
@@ -41,16 +41,16 @@ def test_a_signature_verifies() -> None:
         (DomainSeparationLabel.PROMISE, b"message", SIGNATURE[:-1]),
         (DomainSeparationLabel.PROMISE, b"message", SIGNATURE + b"\x00"),
         (DomainSeparationLabel.PROMISE, b"message", b""),
-        (DomainSeparationLabel.PROMISE, b"message", OTHERS),
+        (DomainSeparationLabel.PROMISE, b"message", OTHER_KEY_SIGNATURE),
         (
             DomainSeparationLabel.PROMISE,
             b"message",
-            OTHERS[:ED25519_SIGNATURE_BYTES] + SIGNATURE[ED25519_SIGNATURE_BYTES:],
+            OTHER_KEY_SIGNATURE[:ED25519_SIGNATURE_BYTES] + SIGNATURE[ED25519_SIGNATURE_BYTES:],
         ),
         (
             DomainSeparationLabel.PROMISE,
             b"message",
-            SIGNATURE[:ED25519_SIGNATURE_BYTES] + OTHERS[ED25519_SIGNATURE_BYTES:],
+            SIGNATURE[:ED25519_SIGNATURE_BYTES] + OTHER_KEY_SIGNATURE[ED25519_SIGNATURE_BYTES:],
         ),
         (DomainSeparationLabel.PROMISE, b"message", SIGNATURE[:ED25519_SIGNATURE_BYTES]),
     ],
@@ -81,7 +81,7 @@ def test_malformed_public_keys_are_refused() -> None:
         verify_ed25519(KEY.public_key.ed25519, DomainSeparationLabel.PROMISE, b"message", b"short")
 
 
-def test_a_key_follows_from_its_secret() -> None:
+def test_a_key_is_derived_from_its_secret() -> None:
     """A secret of the wrong size is refused."""
     again = IdentityKey.from_secret(Secret.from_buffer(bytearray(KEY.get_secret().view)))
     assert again.public_key == KEY.public_key

@@ -27,7 +27,7 @@ class Identity(NamedTuple):
 
 
 @pytest.fixture(autouse=True)
-def use_defaults_of_python_3_13(monkeypatch: pytest.MonkeyPatch) -> None:
+def python_3_13_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
     create_default_context = ssl.create_default_context
 
     def create_context(**options: Any) -> ssl.SSLContext:

@@ -95,7 +95,7 @@ def test_other_keys_are_refused(key):
 
 
 @pytest.mark.parametrize("text", ["AQAB=", "AQ+B", "AQ/B", "A", "AR", "AQ B", "AQ\nB", "AQAé"])
-def test_base64url_has_one_form(text):
+def test_only_canonical_base64url_is_accepted(text):
     """Otherwise a token could be written in several ways."""
     with pytest.raises(FormatError):
         decode_base64url(text)

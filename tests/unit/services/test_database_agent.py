@@ -21,13 +21,15 @@ MEMBERS = [
 ]
 
 
-def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[MembershipChange]:
+def collect_etcd_calls(
+    states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> list[MembershipChange]:
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
     local_etcd = AsyncMock()
     local_etcd.list_members.return_value = MEMBERS
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
-    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.signed()))
+    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.make_signed_introduction()))
     monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
     disk, folders = MemoryDisk(SeededRandomness(0, "disk")), files.DatabaseDirectories(folder, folder, folder, folder)
     for state in states:
@@ -43,7 +45,7 @@ def test_only_a_newer_domain_removes_a_host(
 ) -> None:
     """Whoever can write the domain's directory could otherwise shrink the majority, by hiding versions."""
     states = [replace(make_domain_state(A, B), version=2), replace(make_domain_state(A), version=version)]
-    assert steps_after(states, tmp_path, monkeypatch) == steps
+    assert collect_etcd_calls(states, tmp_path, monkeypatch) == steps
 
 
 def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_commit(
@@ -53,7 +55,7 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
     local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
-    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.signed()))
+    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.make_signed_introduction()))
     monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
 
     def list_hosts_after(

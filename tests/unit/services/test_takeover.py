@@ -24,7 +24,7 @@ from keystead.services.database.takeover import (
 )
 
 LEADER, SYNC, CONFIG, FAILOVER = (f"/service/keystead/{name}" for name in ("leader", "sync", "config", "failover"))
-STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
+STRICT_SYNC_CONFIGURATION = {"synchronous_mode": True, "synchronous_mode_strict": True}
 POLLS_FOR_TAKEOVER = POLLS_BEFORE_FENCING + 5
 LEASES = {"a": 1, "b": 2, "c": 3}
 
@@ -106,7 +106,7 @@ class Cluster:
         self.etcd = MemoryEtcd()
         self.hosts = list("abc")
         self.b, self.c = Standby("b", 20, self.etcd, directory), Standby("c", 10, self.etcd, directory)
-        self.etcd.write(CONFIG, STRICT)
+        self.etcd.write(CONFIG, STRICT_SYNC_CONFIGURATION)
         self.etcd.write(LEADER, b"a", LEASES["a"])
         for name in "bc":
             self.etcd.write(f"/service/keystead/members/{name}", {}, LEASES[name])
@@ -186,7 +186,7 @@ def test_a_named_standby_leaves_a_primary_that_names_another_one(cluster: Cluste
         pytest.param({"patroni": {"version": "3.0.2"}}, id="ignores the fence"),
     ],
 )
-def test_nobody_takes_over_while_another_standby(cluster: Cluster, fields: dict[str, Any]) -> None:
+def test_nobody_takes_over_while_another_standby_is_not_ready(cluster: Cluster, fields: dict[str, Any]) -> None:
     cluster.c.fields = fields
     assert cluster.poll() == "a"
 
@@ -204,7 +204,7 @@ def test_nobody_takes_over_without_every_standby(cluster: Cluster, hosts: str) -
 
 @pytest.mark.parametrize("settings", [{"synchronous_mode_strict": False}, {"synchronous_mode": False}, {"pause": True}])
 def test_nobody_takes_over_if_commits_need_no_standby_or_failover_is_paused(cluster: Cluster, settings: dict) -> None:
-    cluster.etcd.write(CONFIG, STRICT | settings)
+    cluster.etcd.write(CONFIG, STRICT_SYNC_CONFIGURATION | settings)
     assert cluster.poll() == "a"
 
 

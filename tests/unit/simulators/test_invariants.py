@@ -25,34 +25,36 @@ CONTEXT = {"a": "b"}
 SECRET, OTHER_SECRET = bytes(range(32)), bytes(range(100, 196))
 
 
-def done(call: Call, **answer: object) -> Call:
+def mark_succeeded(call: Call, **answer: object) -> Call:
     """Return the call as it ended well, a tenth of a second later."""
     return replace(
         call, fate=CallOutcome.DONE, returned=call.invoked + 0.1, answer=CallResponse(**{"key_id": KEY, **answer})
     )  # type: ignore[arg-type]
 
 
-def refused(call: Call, code: str) -> Call:
+def mark_refused(call: Call, code: str) -> Call:
     """Return the call as it was refused, a tenth of a second later."""
     return replace(call, fate=CallOutcome.REFUSED, returned=call.invoked + 0.1, code=code)
 
 
-def call(operation: str, invoked: float, **asked: object) -> Call:
+def make_call(operation: str, invoked: float, **asked: object) -> Call:
     """Return a call of one client."""
     return Call(client="c", operation=operation, invoked=invoked, **asked)  # type: ignore[arg-type]
 
 
-CREATED = done(call("CreateKey", 0))
-ENCRYPT = call("Encrypt", 1, key_id=KEY, plaintext=b"p", context=CONTEXT)
-ENCRYPTED = done(ENCRYPT, ciphertext=BLOB, version=1, request_id="e")
-DECRYPT = call("Decrypt", 5, ciphertext=BLOB, context=CONTEXT)
-DECRYPTED = done(DECRYPT, plaintext=b"p", request_id="r")
-DISABLED = done(call("DisableKey", 2, key_id=KEY))
-ENABLED = done(call("EnableKey", 3, key_id=KEY))
-LATER = done(call("Decrypt", 9, ciphertext=BLOB, context=CONTEXT), plaintext=b"p", request_id="r9")
+SUCCESSFUL_CREATE = mark_succeeded(make_call("CreateKey", 0))
+ENCRYPT_CALL = make_call("Encrypt", 1, key_id=KEY, plaintext=b"p", context=CONTEXT)
+SUCCESSFUL_ENCRYPT = mark_succeeded(ENCRYPT_CALL, ciphertext=BLOB, version=1, request_id="e")
+DECRYPT_CALL = make_call("Decrypt", 5, ciphertext=BLOB, context=CONTEXT)
+SUCCESSFUL_DECRYPT = mark_succeeded(DECRYPT_CALL, plaintext=b"p", request_id="r")
+SUCCESSFUL_DISABLE = mark_succeeded(make_call("DisableKey", 2, key_id=KEY))
+SUCCESSFUL_ENABLE = mark_succeeded(make_call("EnableKey", 3, key_id=KEY))
+LATER_DECRYPT = mark_succeeded(
+    make_call("Decrypt", 9, ciphertext=BLOB, context=CONTEXT), plaintext=b"p", request_id="r9"
+)
 
 
-def state(module: str, version: int, **changed: object) -> InstalledState:
+def make_observed_state(module: str, version: int, **changed: object) -> InstalledState:
     """Return a sighting of a rightful state."""
     rightful = InstalledState(
         module=module,
@@ -67,159 +69,224 @@ def state(module: str, version: int, **changed: object) -> InstalledState:
     return replace(rightful, **changed)  # type: ignore[arg-type]
 
 
-def found(*calls: Call, **facts: object) -> list[str]:
+def find_violations(*calls: Call, **facts: object) -> list[str]:
     """Return which invariants the judge finds broken."""
     return sorted(
         {violation.invariant for violation in check_invariants(History(calls=list(calls), **facts)).violations}
     )  # type: ignore[arg-type]
 
 
-RIGHTFUL = {
+VALID_HISTORIES = {
     "an empty history": [],
-    "a key that works": [CREATED, ENCRYPTED, DECRYPTED],
-    "a closed key that refuses": [CREATED, ENCRYPTED, DISABLED, refused(DECRYPT, "DisabledException")],
-    "a key that was opened again": [CREATED, ENCRYPTED, DISABLED, ENABLED, DECRYPTED],
+    "a key that works": [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DECRYPT],
+    "a closed key that refuses": [
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        SUCCESSFUL_DISABLE,
+        mark_refused(DECRYPT_CALL, "DisabledException"),
+    ],
+    "a key that was opened again": [
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        SUCCESSFUL_DISABLE,
+        SUCCESSFUL_ENABLE,
+        SUCCESSFUL_DECRYPT,
+    ],
     "a key that may have been opened again": [
-        CREATED,
-        ENCRYPTED,
-        DISABLED,
-        call("EnableKey", 3, key_id=KEY),
-        DECRYPTED,
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        SUCCESSFUL_DISABLE,
+        make_call("EnableKey", 3, key_id=KEY),
+        SUCCESSFUL_DECRYPT,
     ],
     "a key that may have been closed": [
-        CREATED,
-        ENCRYPTED,
-        call("DisableKey", 2, key_id=KEY),
-        refused(DECRYPT, "DisabledException"),
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        make_call("DisableKey", 2, key_id=KEY),
+        mark_refused(DECRYPT_CALL, "DisabledException"),
     ],
-    "a close that overlaps the use": [CREATED, ENCRYPTED, done(call("DisableKey", 5.05, key_id=KEY)), DECRYPTED],
+    "a close that overlaps the use": [
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        mark_succeeded(make_call("DisableKey", 5.05, key_id=KEY)),
+        SUCCESSFUL_DECRYPT,
+    ],
     "a wrong context that is refused": [
-        CREATED,
-        ENCRYPTED,
-        refused(replace(DECRYPT, context={}), "InvalidCiphertextException"),
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        mark_refused(replace(DECRYPT_CALL, context={}), "InvalidCiphertextException"),
     ],
-    "a key that nobody was given": [refused(call("Encrypt", 1, key_id="other"), "NotFoundException")],
-    "a call without an answer": [CREATED, ENCRYPTED, DECRYPT],
+    "a key that nobody was given": [mark_refused(make_call("Encrypt", 1, key_id="other"), "NotFoundException")],
+    "a call without an answer": [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, DECRYPT_CALL],
     "a rotated key": [
-        CREATED,
-        ENCRYPTED,
-        done(call("RotateKeyOnDemand", 2, key_id=KEY)),
-        done(call("Encrypt", 3, key_id=KEY, plaintext=b"q"), ciphertext=b"second", version=2),
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        mark_succeeded(make_call("RotateKeyOnDemand", 2, key_id=KEY)),
+        mark_succeeded(make_call("Encrypt", 3, key_id=KEY, plaintext=b"q"), ciphertext=b"second", version=2),
     ],
     "a ciphertext that moved": [
-        CREATED,
-        ENCRYPTED,
-        done(call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT), ciphertext=b"moved"),
-        done(call("Decrypt", 3, ciphertext=b"moved"), plaintext=b"p"),
+        SUCCESSFUL_CREATE,
+        SUCCESSFUL_ENCRYPT,
+        mark_succeeded(make_call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT), ciphertext=b"moved"),
+        mark_succeeded(make_call("Decrypt", 3, ciphertext=b"moved"), plaintext=b"p"),
     ],
     "a data key that nobody saw": [
-        CREATED,
-        done(call("GenerateDataKeyWithoutPlaintext", 2, key_id=KEY), ciphertext=b"data key"),
-        done(call("Decrypt", 3, ciphertext=b"data key"), plaintext=b"unknown"),
+        SUCCESSFUL_CREATE,
+        mark_succeeded(make_call("GenerateDataKeyWithoutPlaintext", 2, key_id=KEY), ciphertext=b"data key"),
+        mark_succeeded(make_call("Decrypt", 3, ciphertext=b"data key"), plaintext=b"unknown"),
     ],
 }
 
 
-@pytest.mark.parametrize("name", RIGHTFUL)
-def test_a_rightful_history_passes(name: str) -> None:
+@pytest.mark.parametrize("name", VALID_HISTORIES)
+def test_a_valid_history_passes(name: str) -> None:
     """What rightly happened is not called a breach."""
-    assert found(*RIGHTFUL[name]) == []
+    assert find_violations(*VALID_HISTORIES[name]) == []
 
 
-BROKEN = {
-    "a key is not found": ("I1", [CREATED, refused(call("Encrypt", 1, key_id=KEY), "NotFoundException")]),
-    "a ciphertext opens no more": ("I1", [CREATED, ENCRYPTED, refused(DECRYPT, "InvalidCiphertextException")]),
-    "an open key refuses": ("I1", [CREATED, ENCRYPTED, DISABLED, ENABLED, refused(DECRYPT, "DisabledException")]),
-    "a key answers for another": ("I3", [done(call("Encrypt", 1, key_id="k2"), ciphertext=BLOB)]),
-    "another plaintext": ("I3", [CREATED, ENCRYPTED, done(DECRYPT, plaintext=b"q")]),
-    "another context is accepted": ("I3", [CREATED, ENCRYPTED, done(replace(DECRYPT, context={}), plaintext=b"p")]),
-    "a ciphertext of nobody opens": ("I3", [CREATED, done(replace(DECRYPT, ciphertext=b"x"), plaintext=b"p")]),
-    "another key opens it": ("I3", [CREATED, ENCRYPTED, done(DECRYPT, key_id="k2", plaintext=b"p")]),
+INVALID_HISTORIES = {
+    "a key is not found": (
+        "I1",
+        [SUCCESSFUL_CREATE, mark_refused(make_call("Encrypt", 1, key_id=KEY), "NotFoundException")],
+    ),
+    "a ciphertext opens no more": (
+        "I1",
+        [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, mark_refused(DECRYPT_CALL, "InvalidCiphertextException")],
+    ),
+    "an open key refuses": (
+        "I1",
+        [
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            SUCCESSFUL_DISABLE,
+            SUCCESSFUL_ENABLE,
+            mark_refused(DECRYPT_CALL, "DisabledException"),
+        ],
+    ),
+    "a key answers for another": ("I3", [mark_succeeded(make_call("Encrypt", 1, key_id="k2"), ciphertext=BLOB)]),
+    "another plaintext": ("I3", [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, mark_succeeded(DECRYPT_CALL, plaintext=b"q")]),
+    "another context is accepted": (
+        "I3",
+        [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, mark_succeeded(replace(DECRYPT_CALL, context={}), plaintext=b"p")],
+    ),
+    "a ciphertext of nobody opens": (
+        "I3",
+        [SUCCESSFUL_CREATE, mark_succeeded(replace(DECRYPT_CALL, ciphertext=b"x"), plaintext=b"p")],
+    ),
+    "another key opens it": (
+        "I3",
+        [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, mark_succeeded(DECRYPT_CALL, key_id="k2", plaintext=b"p")],
+    ),
     "a moved ciphertext holds something else": (
         "I3",
         [
-            CREATED,
-            ENCRYPTED,
-            done(call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT), ciphertext=b"moved"),
-            done(call("Decrypt", 3, ciphertext=b"moved"), plaintext=b"q"),
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            mark_succeeded(
+                make_call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT), ciphertext=b"moved"
+            ),
+            mark_succeeded(make_call("Decrypt", 3, ciphertext=b"moved"), plaintext=b"q"),
         ],
     ),
     "a moved ciphertext opens with its old context": (
         "I3",
         [
-            CREATED,
-            ENCRYPTED,
-            done(
-                call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT, new_context={"n": "n"}),
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            mark_succeeded(
+                make_call("ReEncrypt", 2, key_id=KEY, ciphertext=BLOB, context=CONTEXT, new_context={"n": "n"}),
                 ciphertext=b"moved",
             ),
-            done(call("Decrypt", 3, ciphertext=b"moved", context=CONTEXT), plaintext=b"p"),
+            mark_succeeded(make_call("Decrypt", 3, ciphertext=b"moved", context=CONTEXT), plaintext=b"p"),
         ],
     ),
     "an old version encrypts": (
         "I3",
         [
-            CREATED,
-            done(call("RotateKeyOnDemand", 2, key_id=KEY)),
-            done(call("Encrypt", 3, key_id=KEY), ciphertext=b"second", version=1),
+            SUCCESSFUL_CREATE,
+            mark_succeeded(make_call("RotateKeyOnDemand", 2, key_id=KEY)),
+            mark_succeeded(make_call("Encrypt", 3, key_id=KEY), ciphertext=b"second", version=1),
         ],
     ),
     "a version encrypts that is not made yet": (
         "I3",
-        [CREATED, done(call("Encrypt", 3, key_id=KEY), ciphertext=b"second", version=2)],
+        [SUCCESSFUL_CREATE, mark_succeeded(make_call("Encrypt", 3, key_id=KEY), ciphertext=b"second", version=2)],
     ),
-    "a disabled key serves": ("I9", [CREATED, ENCRYPTED, DISABLED, DECRYPTED]),
+    "a disabled key serves": ("I9", [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DISABLE, SUCCESSFUL_DECRYPT]),
     "a key that is pending deletion serves": (
         "I9",
-        [CREATED, ENCRYPTED, done(call("ScheduleKeyDeletion", 2, key_id=KEY)), DECRYPTED],
+        [
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            mark_succeeded(make_call("ScheduleKeyDeletion", 2, key_id=KEY)),
+            SUCCESSFUL_DECRYPT,
+        ],
     ),
     "a key serves that was opened only before it was closed": (
         "I9",
-        [CREATED, ENCRYPTED, replace(ENABLED, invoked=1.0, returned=1.1), DISABLED, DECRYPTED],
+        [
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            replace(SUCCESSFUL_ENABLE, invoked=1.0, returned=1.1),
+            SUCCESSFUL_DISABLE,
+            SUCCESSFUL_DECRYPT,
+        ],
     ),
     "a closed key gives its ciphertext to another": (
         "I9",
         [
-            CREATED,
-            ENCRYPTED,
-            DISABLED,
-            done(call("ReEncrypt", 5, key_id="k2", ciphertext=BLOB, context=CONTEXT), key_id="k2", ciphertext=b"m"),
+            SUCCESSFUL_CREATE,
+            SUCCESSFUL_ENCRYPT,
+            SUCCESSFUL_DISABLE,
+            mark_succeeded(
+                make_call("ReEncrypt", 5, key_id="k2", ciphertext=BLOB, context=CONTEXT), key_id="k2", ciphertext=b"m"
+            ),
         ],
     ),
 }
 
 
-@pytest.mark.parametrize("name", BROKEN)
-def test_a_breach_by_an_answer_is_found(name: str) -> None:
+@pytest.mark.parametrize("name", INVALID_HISTORIES)
+def test_a_violation_in_a_response_is_found(name: str) -> None:
     """Each kind of wrong answer is found under its own invariant."""
-    invariant, calls = BROKEN[name]
-    assert found(*calls) == [invariant]
+    invariant, calls = INVALID_HISTORIES[name]
+    assert find_violations(*calls) == [invariant]
 
 
-def test_what_is_not_read_again_is_lost() -> None:
+def test_data_missing_from_the_final_read_counts_as_lost() -> None:
     """A ciphertext and a key that the closing reading does not use are lost, unless the key is closed."""
-    assert found(CREATED, ENCRYPTED, LATER, closing=8.0) == []
-    assert found(CREATED, ENCRYPTED, DECRYPTED, closing=8.0) == ["I1"]
-    assert found(CREATED, closing=8.0) == ["I1"]
-    assert found(CREATED, ENCRYPTED, DISABLED, closing=8.0) == []
-    assert found(CREATED, ENCRYPTED, closing=8.0, ended={KEY: 7.0}) == []
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, LATER_DECRYPT, closing=8.0) == []
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DECRYPT, closing=8.0) == ["I1"]
+    assert find_violations(SUCCESSFUL_CREATE, closing=8.0) == ["I1"]
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DISABLE, closing=8.0) == []
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, closing=8.0, ended={KEY: 7.0}) == []
 
 
-def test_what_had_ended_must_not_work() -> None:
+def test_a_shredded_key_must_not_work() -> None:
     """A key that was shredded neither encrypts nor decrypts, and its ciphertext moves to no other key."""
-    moved = done(
-        call("ReEncrypt", 5, key_id="k2", ciphertext=BLOB, context=CONTEXT), key_id="k2", ciphertext=b"m", version=1
+    moved = mark_succeeded(
+        make_call("ReEncrypt", 5, key_id="k2", ciphertext=BLOB, context=CONTEXT),
+        key_id="k2",
+        ciphertext=b"m",
+        version=1,
     )
-    assert found(CREATED, ENCRYPTED, ended={KEY: 4.0}) == []
-    assert found(CREATED, ENCRYPTED, DECRYPTED, ended={KEY: 4.0}) == ["I2"]
-    assert found(CREATED, ENCRYPTED, moved, ended={KEY: 4.0}) == ["I2"]
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, ended={KEY: 4.0}) == []
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DECRYPT, ended={KEY: 4.0}) == ["I2"]
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, moved, ended={KEY: 4.0}) == ["I2"]
 
 
-def test_what_had_ended_must_not_open_to_an_attacker() -> None:
+def test_an_attacker_must_not_decrypt_with_a_shredded_key() -> None:
     """A key that lives may; one that ended may have before."""
-    assert found(CREATED, ENCRYPTED, openings=[AttackerDecryption(KEY, 5.0)]) == []
-    assert found(CREATED, ENCRYPTED, ended={KEY: 6.0}, openings=[AttackerDecryption(KEY, 5.0)]) == []
-    assert found(CREATED, ENCRYPTED, ended={KEY: 4.0}, openings=[AttackerDecryption(KEY, 5.0)]) == ["I2"]
+    assert find_violations(SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, openings=[AttackerDecryption(KEY, 5.0)]) == []
+    assert (
+        find_violations(
+            SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, ended={KEY: 6.0}, openings=[AttackerDecryption(KEY, 5.0)]
+        )
+        == []
+    )
+    assert find_violations(
+        SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, ended={KEY: 4.0}, openings=[AttackerDecryption(KEY, 5.0)]
+    ) == ["I2"]
 
 
 @pytest.mark.parametrize(
@@ -234,83 +301,90 @@ def test_what_had_ended_must_not_open_to_an_attacker() -> None:
         base64.urlsafe_b64encode(b"\xff\xfe" + SECRET),
     ],
 )
-def test_a_clear_key_is_found_in_every_written_form(written: bytes) -> None:
+def test_a_plaintext_key_is_found_in_every_encoding(written: bytes) -> None:
     """A key outside the modules is found raw, in hexadecimal, and in base64, wherever it begins."""
     for place in range(60):
         exposure = Exposure("log", place * b"." + written + b"....")
-        assert found(secrets={"a key": SECRET, "another": OTHER_SECRET}, exposures=[exposure]) == ["I4"]
-    assert found(secrets={"a key": SECRET}, exposures=[Exposure("log", b"nothing")]) == []
+        assert find_violations(secrets={"a key": SECRET, "another": OTHER_SECRET}, exposures=[exposure]) == ["I4"]
+    assert find_violations(secrets={"a key": SECRET}, exposures=[Exposure("log", b"nothing")]) == []
 
 
-def test_base64_with_other_letters_is_found() -> None:
+def test_both_base64_alphabets_are_found() -> None:
     """Both alphabets of base64 are searched for."""
     secret = bytes([0xFB, 0xEF, 0xBE] * 8)
     assert base64.b64encode(secret)[:-1] in list_encodings(secret)
     assert base64.urlsafe_b64encode(secret)[:-1] in list_encodings(secret)
 
 
-STATES = [state("m1", 0), state("m2", 0), state("m1", 1), state("m2", 1)]
+STATES = [
+    make_observed_state("m1", 0),
+    make_observed_state("m2", 0),
+    make_observed_state("m1", 1),
+    make_observed_state("m2", 1),
+]
 
 
-def test_rightful_states_pass() -> None:
+def test_valid_states_pass() -> None:
     """A chain that each predecessor's operators signed is no breach."""
-    assert found(installed=STATES) == []
+    assert find_violations(installed=STATES) == []
 
 
 @pytest.mark.parametrize(
     ("invariant", "observed_state"),
     [
-        ("I5", state("m1", 2, signers=frozenset({"alice"}))),
-        ("I5", state("m1", 2, signers=frozenset({"alice", "mallory"}))),
-        ("I5", state("m1", 2, signers=frozenset())),
-        ("I6", state("m1", 1, token=b"other", at=2.0)),
-        ("I6", state("m1", 0, at=2.0)),
-        ("I6", state("m1", 2, predecessor=b"t0")),
+        ("I5", make_observed_state("m1", 2, signers=frozenset({"alice"}))),
+        ("I5", make_observed_state("m1", 2, signers=frozenset({"alice", "mallory"}))),
+        ("I5", make_observed_state("m1", 2, signers=frozenset())),
+        ("I6", make_observed_state("m1", 1, token=b"other", at=2.0)),
+        ("I6", make_observed_state("m1", 0, at=2.0)),
+        ("I6", make_observed_state("m1", 2, predecessor=b"t0")),
     ],
 )
-def test_a_breach_by_a_state_is_found(invariant: str, observed_state: InstalledState) -> None:
+def test_a_violation_in_a_state_is_found(invariant: str, observed_state: InstalledState) -> None:
     """Too few or foreign signatures, a fork, a step back and a wrong predecessor are found."""
-    assert found(installed=[*STATES, observed_state]) == [invariant]
+    assert find_violations(installed=[*STATES, observed_state]) == [invariant]
 
 
-def test_a_state_that_follows_nothing_known_is_found() -> None:
+def test_a_state_with_an_unknown_predecessor_is_found() -> None:
     """Nobody can say who should have signed a state whose predecessor was never seen."""
-    assert "I5" in found(installed=[*STATES, state("m1", 2, predecessor=b"unknown")])
+    assert "I5" in find_violations(installed=[*STATES, make_observed_state("m1", 2, predecessor=b"unknown")])
 
 
-def test_a_rule_that_asks_for_nobody_still_asks_for_one() -> None:
+def test_a_threshold_of_zero_still_requires_one_signer() -> None:
     """A state without a quorum is not taken for one whose quorum is met."""
-    free = [state("m1", 0, needed=0), state("m1", 1, signers=frozenset(), needed=0)]
-    assert found(installed=free) == ["I5"]
+    free = [make_observed_state("m1", 0, needed=0), make_observed_state("m1", 1, signers=frozenset(), needed=0)]
+    assert find_violations(installed=free) == ["I5"]
 
 
-def test_a_release_without_its_record_is_found() -> None:
+def test_a_result_without_its_audit_record_is_found() -> None:
     """Whatever is released has a record, durable before the client was told; more do no harm."""
-    history, made = [CREATED, ENCRYPTED, DECRYPTED], AuditRecord("e", 1.05)
-    assert found(*history, audit=[made, AuditRecord("r", 5.05)]) == []
-    assert found(*history, audit=[made]) == ["I7"]
-    assert found(*history, audit=[made, AuditRecord("r", 5.2)]) == ["I7"]
+    history, made = [SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DECRYPT], AuditRecord("e", 1.05)
+    assert find_violations(*history, audit=[made, AuditRecord("r", 5.05)]) == []
+    assert find_violations(*history, audit=[made]) == ["I7"]
+    assert find_violations(*history, audit=[made, AuditRecord("r", 5.2)]) == ["I7"]
     twice = [AuditRecord("r", 5.05), AuditRecord("r", 5.2)]
-    assert found(*history, audit=[made, *twice]) == found(*history, audit=[*twice[::-1], made]) == []
+    assert (
+        find_violations(*history, audit=[made, *twice]) == find_violations(*history, audit=[*twice[::-1], made]) == []
+    )
 
 
 def test_a_repeated_nonce_is_found() -> None:
     """Two things under one key and nonce are a breach; the same thing seen twice is not."""
     seen = Sealing(b"key", b"nonce", b"first")
-    assert found(sealings=[seen, seen, Sealing(b"other", b"nonce", b"second")]) == []
-    assert found(sealings=[seen, Sealing(b"key", b"nonce", b"second")]) == ["I8"]
+    assert find_violations(sealings=[seen, seen, Sealing(b"other", b"nonce", b"second")]) == []
+    assert find_violations(sealings=[seen, Sealing(b"key", b"nonce", b"second")]) == ["I8"]
 
 
-def test_a_bounded_staleness_is_granted() -> None:
+def test_bounded_staleness_is_allowed() -> None:
     """A second front end may serve from its cache for as long as the bound says, and no longer."""
-    history = History(calls=[CREATED, ENCRYPTED, DISABLED, DECRYPTED])
+    history = History(calls=[SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DISABLE, SUCCESSFUL_DECRYPT])
     assert check_invariants(history, staleness=3.0).violations == ()
     assert [violation.invariant for violation in check_invariants(history, staleness=1.0).violations] == ["I9"]
 
 
-def test_what_was_not_looked_at_is_said() -> None:
+def test_unchecked_invariants_are_reported() -> None:
     """An invariant about which nothing was recorded is not reported as holding, and cannot be required."""
-    report = check_invariants(History(calls=[CREATED, ENCRYPTED, DECRYPTED]))
+    report = check_invariants(History(calls=[SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DECRYPT]))
     assert report.not_recorded == ("I1", "I2", "I4", "I5", "I6", "I7", "I8", "I9")
     assert "I7: not recorded" in str(report)
     report.require("I3")
@@ -320,22 +394,27 @@ def test_what_was_not_looked_at_is_said() -> None:
 
 def test_a_violation_fails_the_requirement() -> None:
     """A report with a breach raises, whatever is required."""
-    report: Report = check_invariants(History(calls=[CREATED, ENCRYPTED, DISABLED, DECRYPTED]))
+    report: Report = check_invariants(
+        History(calls=[SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT, SUCCESSFUL_DISABLE, SUCCESSFUL_DECRYPT])
+    )
     with pytest.raises(AssertionError, match="I9: Decrypt of c"):
         report.require()
 
 
-def test_a_trace_tells_two_histories_apart() -> None:
+def test_a_trace_distinguishes_two_histories() -> None:
     """The same record has the same digest, another one another."""
-    one = History(calls=[CREATED, ENCRYPTED], installed=[*STATES])
-    assert one.trace() == History(calls=[CREATED, ENCRYPTED], installed=[*STATES]).trace()
-    assert one.trace() != History(calls=[CREATED], installed=[*STATES]).trace()
+    one = History(calls=[SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT], installed=[*STATES])
+    assert (
+        one.compute_digest()
+        == History(calls=[SUCCESSFUL_CREATE, SUCCESSFUL_ENCRYPT], installed=[*STATES]).compute_digest()
+    )
+    assert one.compute_digest() != History(calls=[SUCCESSFUL_CREATE], installed=[*STATES]).compute_digest()
 
 
-def test_the_record_keeps_how_calls_ended() -> None:
+def test_the_history_records_the_outcome_of_each_call() -> None:
     """Acknowledged, refused and unknown are three ends."""
     history = History()
-    history.done(DECRYPT, 6.0, CallResponse(key_id=KEY))
-    history.refused(DECRYPT, 6.0, "DisabledException")
-    history.unknown(DECRYPT, "EndpointConnectionError")
+    history.record_success(DECRYPT_CALL, 6.0, CallResponse(key_id=KEY))
+    history.record_rejection(DECRYPT_CALL, 6.0, "DisabledException")
+    history.record_unknown_outcome(DECRYPT_CALL, "EndpointConnectionError")
     assert [ended.fate for ended in history.calls] == [CallOutcome.DONE, CallOutcome.REFUSED, CallOutcome.UNKNOWN]

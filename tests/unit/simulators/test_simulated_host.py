@@ -47,8 +47,8 @@ class Pair:
 
     async def connect(self) -> Channel:
         """Listen, connect, and wait until both ends are open."""
-        await self.server.start(self.network.of(self.server).listen("server", lambda: self.far))
-        channel: Channel = await self.client.start(self.network.of(self.client).connect("server", self.near))
+        await self.server.start(self.network.make_node(self.server).listen("server", lambda: self.far))
+        channel: Channel = await self.client.start(self.network.make_node(self.client).connect("server", self.near))
         await asyncio.sleep(1)
         return channel
 
@@ -80,7 +80,7 @@ def test_a_simulation_that_waits_for_nothing_is_stuck() -> None:
         simulate(story)
 
 
-def test_a_simulation_ends_at_its_horizon() -> None:
+def test_a_simulation_ends_at_its_time_limit() -> None:
     """A history that goes on for ever is given up."""
 
     async def story() -> None:
@@ -152,7 +152,7 @@ def test_a_sent_buffer_may_be_wiped() -> None:
     simulate(story)
 
 
-def test_a_paused_process_hears_when_it_continues() -> None:
+def test_a_paused_process_receives_messages_when_it_resumes() -> None:
     """What came while it was stopped waits, its own timers too, and happens in order afterwards."""
 
     async def story() -> None:
@@ -180,7 +180,7 @@ def test_a_paused_process_hears_when_it_continues() -> None:
     simulate(story)
 
 
-def test_a_killed_process_says_no_last_word() -> None:
+def test_a_killed_process_sends_nothing_more() -> None:
     """Nothing of it runs again, not even a finally; its connections break and its address is free."""
 
     async def story() -> None:
@@ -202,12 +202,12 @@ def test_a_killed_process_says_no_last_word() -> None:
         assert pair.far.heard == ["opened"]
         assert not spoke
         with pytest.raises(PeerUnavailable):
-            await pair.network.of(pair.client).connect("server", Recorder())
+            await pair.network.make_node(pair.client).connect("server", Recorder())
 
     simulate(story)
 
 
-def test_severed_processes_cannot_reach_each_other_until_healed() -> None:
+def test_partitioned_processes_cannot_reach_each_other_until_healed() -> None:
     """Severing breaks what is open and refuses what is new; healing allows it again."""
 
     async def story() -> None:
@@ -217,9 +217,9 @@ def test_severed_processes_cannot_reach_each_other_until_healed() -> None:
         await asyncio.sleep(1)
         assert pair.near.heard == ["opened", "closed"]
         with pytest.raises(PeerUnavailable):
-            await pair.network.of(pair.client).connect("server", Recorder())
+            await pair.network.make_node(pair.client).connect("server", Recorder())
         pair.network.heal("client", "server")
-        await pair.network.of(pair.client).connect("server", Recorder())
+        await pair.network.make_node(pair.client).connect("server", Recorder())
 
     simulate(story)
 
@@ -230,7 +230,7 @@ def test_an_address_is_taken_once() -> None:
     async def story() -> None:
         pair = Pair()
         await pair.connect()
-        node = pair.network.of(pair.client)
+        node = pair.network.make_node(pair.client)
         with pytest.raises(OperatorError):
             await node.listen("server", Recorder)
         other = await node.listen("other", Recorder)
@@ -240,7 +240,7 @@ def test_an_address_is_taken_once() -> None:
     simulate(story)
 
 
-def test_the_dice_of_two_processes_are_independent() -> None:
+def test_the_random_generators_of_two_processes_are_independent() -> None:
     """The same seed and name give the same bytes; another name gives others."""
     one, again, other = SeededRandomness(1, "a"), SeededRandomness(1, "a"), SeededRandomness(1, "b")
     buffer = bytearray(16)
@@ -248,7 +248,7 @@ def test_the_dice_of_two_processes_are_independent() -> None:
     assert one.generate_bytes(16) == bytes(buffer) != other.generate_bytes(16)
 
 
-def test_a_cut_write_leaves_the_old_or_the_new_content() -> None:
+def test_an_interrupted_write_leaves_the_old_or_the_new_content() -> None:
     """A power cut in a write raises PowerCut and tears nothing; both ends of it come up, as the dice fall."""
     found = set()
     for seed in range(20):
@@ -263,7 +263,7 @@ def test_a_cut_write_leaves_the_old_or_the_new_content() -> None:
     assert found == {b"old", b"new"}
 
 
-def test_a_cut_removal_leaves_the_file_or_zeros_or_nothing() -> None:
+def test_an_interrupted_removal_leaves_the_file_or_zeros_or_nothing() -> None:
     """As a disk does that overwrites a file before it removes it."""
     found = set()
     for seed in range(30):

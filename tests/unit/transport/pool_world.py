@@ -39,7 +39,7 @@ class PoolWorld:
         self.near, self.remote = names[: modules - remote], names[modules - remote :]
         self.network.hosts = dict.fromkeys(self.remote, "other")
         self.pool = ModulePool(
-            self.network.of(self.front_end),
+            self.network.make_node(self.front_end),
             self.near,
             self.domain.identity,
             self.domain.view,
@@ -51,7 +51,7 @@ class PoolWorld:
     def lose_host(self) -> None:
         """Have the other host vanish with its modules. No connection to it ends."""
         for pair in (("", "other"), ("other", "")):
-            self.network.part(*pair)
+            self.network.partition(*pair)
         for number, process in self.processes.items():
             if f"module-{number + 1}" in self.remote:
                 process.kill()
@@ -59,7 +59,7 @@ class PoolWorld:
     async def restore_host(self) -> None:
         """Start the other host and its modules again."""
         for pair in (("", "other"), ("other", "")):
-            self.network.join(*pair)
+            self.network.end_partition(*pair)
         for number in self.processes:
             if f"module-{number + 1}" in self.remote:
                 await self.start_module(number)
@@ -69,8 +69,8 @@ class PoolWorld:
         self._starts += 1
         name = f"module-{number + 1}"
         process = SimProcess(name, self.loop)
-        module = self.domain.module(number, SeededRandomness(self.seed, f"{name}/{self._starts}"), execute)
-        await process.start(module.listen(self.network.of(process), name))
+        module = self.domain.start_module(number, SeededRandomness(self.seed, f"{name}/{self._starts}"), execute)
+        await process.start(module.listen(self.network.make_node(process), name))
         self.processes[number], self.modules[number] = process, module
         return module
 

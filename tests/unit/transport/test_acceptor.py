@@ -20,11 +20,11 @@ from keystead.transport.http.messages import HttpRequest, HttpResponse, Responde
 from keystead.transport.http.server import HttpServer
 from keystead.transport.unix import UnixNetwork
 
-FEW = 40
+SPARE_FILE_DESCRIPTORS = 40
 """File descriptors for connections. Each takes two, for its client is in the same process."""
-TOO_MANY = 70
+EXCESSIVE_CONNECTION_COUNT = 70
 """Connections. If room were made for only some of them, even the spare descriptors would not do."""
-TURNS = 10
+ACCEPT_LOOP_ITERATIONS = 10
 """Turns of the event loop in which a listener sees who waits."""
 
 
@@ -40,12 +40,12 @@ def run(request: pytest.FixtureRequest) -> Callable[[Coroutine[Any, Any, None]],
 
 
 @contextmanager
-def few_descriptors() -> Iterator[None]:
+def limit_file_descriptors() -> Iterator[None]:
     """Leave this process hardly any."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     end = os.dup(0)
     os.close(end)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (end + RESERVED_FILE_DESCRIPTORS + FEW, before[1]))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (end + RESERVED_FILE_DESCRIPTORS + SPARE_FILE_DESCRIPTORS, before[1]))
     try:
         yield
     finally:
@@ -68,7 +68,7 @@ class Echo(ChannelHandler):
 
 
 @asynccontextmanager
-async def channels(folder: Path) -> AsyncIterator[Any]:
+async def run_channel_listener(folder: Path) -> AsyncIterator[Any]:
     """Listen as roles do for each other; yield the address."""
     listener = await UnixNetwork().listen(f"unix:{folder}/a.sock", Echo)
     yield f"{folder}/a.sock"
@@ -76,7 +76,7 @@ async def channels(folder: Path) -> AsyncIterator[Any]:
 
 
 @asynccontextmanager
-async def web(_: Path) -> AsyncIterator[Any]:
+async def run_http_listener(_: Path) -> AsyncIterator[Any]:
     """Listen as a front end does."""
 
     def answer(_: HttpRequest, client: Responder) -> None:
@@ -91,7 +91,7 @@ async def web(_: Path) -> AsyncIterator[Any]:
     await serving
 
 
-def connected(address: Any) -> socket.socket:
+def open_client_connection(address: Any) -> socket.socket:
     """Connect, whether or not anybody accepts."""
     client = socket.socket(socket.AF_UNIX if isinstance(address, str) else socket.AF_INET)
     client.connect(address)
@@ -111,20 +111,20 @@ async def is_answered(client: socket.socket) -> bool:
     return received.endswith(b"ab")
 
 
-@pytest.mark.parametrize("listening", [channels, web])
-def test_who_is_idle_makes_room(run: Any, tmp_path: Path, listening: Any) -> None:
+@pytest.mark.parametrize("listening", [run_channel_listener, run_http_listener])
+def test_idle_connections_are_closed_to_admit_new_ones(run: Any, tmp_path: Path, listening: Any) -> None:
     """However many connect and say nothing, others are served, and those that have spoken go on."""
 
     async def main() -> None:
         async with listening(tmp_path) as address:
-            with few_descriptors():
-                old = connected(address)
+            with limit_file_descriptors():
+                old = open_client_connection(address)
                 assert await is_answered(old)
                 silent = []
-                for _ in range(TOO_MANY):
-                    silent.append(connected(address))
+                for _ in range(EXCESSIVE_CONNECTION_COUNT):
+                    silent.append(open_client_connection(address))
                     assert await is_answered(old)
-                new = connected(address)
+                new = open_client_connection(address)
                 assert await is_answered(new)
                 assert await is_answered(old)
                 assert silent[0].recv(1) == b""
@@ -134,13 +134,13 @@ def test_who_is_idle_makes_room(run: Any, tmp_path: Path, listening: Any) -> Non
     run(main())
 
 
-@pytest.mark.parametrize("listening", [channels, web])
-def test_a_listener_outlives_the_last_file_descriptor(run: Any, tmp_path: Path, listening: Any) -> None:
+@pytest.mark.parametrize("listening", [run_channel_listener, run_http_listener])
+def test_a_listener_survives_running_out_of_file_descriptors(run: Any, tmp_path: Path, listening: Any) -> None:
     """Pending connections are served as soon as a file descriptor is free."""
 
     async def main() -> None:
         async with listening(tmp_path) as address:
-            with few_descriptors(), connected(address) as before:
+            with limit_file_descriptors(), open_client_connection(address) as before:
                 assert await is_answered(before)
                 client = socket.socket(before.family)
                 taken = []
@@ -148,7 +148,7 @@ def test_a_listener_outlives_the_last_file_descriptor(run: Any, tmp_path: Path, 
                     while True:
                         taken.append(os.dup(0))
                 client.connect(address)
-                for _ in range(TURNS):
+                for _ in range(ACCEPT_LOOP_ITERATIONS):
                     await asyncio.sleep(0)
                 for descriptor in taken:
                     os.close(descriptor)
@@ -177,7 +177,7 @@ def test_no_handshake_begins_with_a_client_that_has_given_up(run: Any) -> None:
         with socket.create_connection(listener.getsockname()):
             acceptor = Acceptor(listener, protocol, lambda: False, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
             await begun.wait()
-            for _ in range(TURNS):
+            for _ in range(ACCEPT_LOOP_ITERATIONS):
                 await asyncio.sleep(0)
             assert len(handshakes) == 1
             await acceptor.close()

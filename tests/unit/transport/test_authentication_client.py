@@ -38,7 +38,7 @@ from tests.simulators.simulated_host import SeededRandomness, SimProcess
 REQUEST = AuthenticationRequest(b"", b"", (), bytes(32), "", secure=False)
 
 
-class Wire(Channel):
+class RecordingChannel(Channel):
     """Keeps the sizes of the batches that are sent, and how many of them were judged."""
 
     def __init__(self) -> None:
@@ -60,12 +60,12 @@ class Wire(Channel):
         self.is_closed = True
 
 
-class OneWire(UnixNetwork):
+class SingleChannelNetwork(UnixNetwork):
     """Connects once, over a wire."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.wire = Wire()
+        self.wire = RecordingChannel()
         self.handlers: list[ChannelHandler] = []
 
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
@@ -77,13 +77,13 @@ class OneWire(UnixNetwork):
         handler.on_channel_message(encode(Challenge(bytes(32))))
         return self.wire
 
-    def judge(self, number: int, size: int) -> None:
+    def deny_batch(self, number: int, size: int) -> None:
         """Deny a batch."""
         denied = RequestDenial("AccessDeniedException", None)
         self.handlers[0].on_channel_message(encode(AuthenticationResultBatch(number, (), (denied,) * size)))
 
 
-class Deserted(UnixNetwork):
+class UnreachableNetwork(UnixNetwork):
     """Where nobody listens; remembers when somebody tried."""
 
     def __init__(self) -> None:
@@ -96,26 +96,26 @@ class Deserted(UnixNetwork):
         raise PeerUnavailable(address)
 
 
-def _client(network: Network, *remote: str) -> AuthenticationClient:
+def _make_client(network: Network, *remote: str) -> AuthenticationClient:
     key = OperatorKey.generate(SeededRandomness(1, "front end"), "front end")
     return AuthenticationClient(network, "unix:unused", OperatorId(bytes(16)), key, remote)
 
 
-async def _connected(network: OneWire, *remote: str) -> AuthenticationClient:
+async def _connect_client(network: SingleChannelNetwork, *remote: str) -> AuthenticationClient:
     """Return a client that may send over the wire."""
-    client = _client(network, *remote)
+    client = _make_client(network, *remote)
     asyncio.get_running_loop().create_task(client.run())
     while not network.handlers:  # noqa: ASYNC110 - the loop runs in an order of its own
         await asyncio.sleep(0)
     return client
 
 
-def test_a_batch_leaves_as_soon_as_it_is_worth_it() -> None:
+def test_a_batch_is_sent_as_soon_as_it_is_large_enough() -> None:
     """The service begins while more requests are read; what comes after that travels together when it is done."""
 
     async def story() -> None:
-        network = OneWire()
-        client, wire = await _connected(network), network.wire
+        network = SingleChannelNetwork()
+        client, wire = await _connect_client(network), network.wire
 
         async def answered(answers: list[PendingReply[AuthenticatedRequest]]) -> list[int]:
             before = len(wire.batches)
@@ -123,7 +123,7 @@ def test_a_batch_leaves_as_soon_as_it_is_worth_it() -> None:
                 while wire.judged == len(wire.batches):  # noqa: ASYNC110 - the loop runs in an order of its own
                     await asyncio.sleep(0)
                 wire.judged += 1
-                network.judge(wire.judged, wire.batches[wire.judged - 1])
+                network.deny_batch(wire.judged, wire.batches[wire.judged - 1])
             assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
             return wire.batches[before:]
 
@@ -135,12 +135,12 @@ def test_a_batch_leaves_as_soon_as_it_is_worth_it() -> None:
     simulate(story, seed=1)
 
 
-def test_requests_that_are_read_one_after_another_travel_together() -> None:
+def test_consecutive_requests_share_a_batch() -> None:
     """Each batch costs as much as several requests. But nothing waits for more than a turn without another one."""
 
     async def story() -> None:
-        network = OneWire()
-        client = await _connected(network)
+        network = SingleChannelNetwork()
+        client = await _connect_client(network)
         for size in (1, 3, BATCH_FLUSH_THRESHOLD_REQUESTS):
             before = len(network.wire.batches)
             for _ in range(size):
@@ -150,7 +150,7 @@ def test_requests_that_are_read_one_after_another_travel_together() -> None:
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             assert network.wire.batches[before:] == [size]
-            network.judge(before + 1, size)
+            network.deny_batch(before + 1, size)
 
     asyncio.run(story())  # its turns have an order
 
@@ -159,14 +159,14 @@ def test_batches_and_their_queue_are_measured() -> None:
     """In the time of the event loop."""
 
     async def story() -> None:
-        network = OneWire()
-        client = await _connected(network)
+        network = SingleChannelNetwork()
+        client = await _connect_client(network)
         first = client.authenticate(REQUEST)
         await asyncio.sleep(0.25)
         second = client.authenticate(REQUEST)
         await asyncio.sleep(0.5)
         for number, answer in enumerate((first, second), 1):
-            network.judge(number, 1)
+            network.deny_batch(number, 1)
             assert answer.done()
         measured = {sample.metric: (sample.value, *sample.counts) for sample in client.collect_samples()}
         assert measured == {
@@ -179,12 +179,12 @@ def test_batches_and_their_queue_are_measured() -> None:
     simulate(story, seed=1)
 
 
-def test_a_second_batch_leaves_when_enough_requests_wait_for_the_first() -> None:
+def test_a_second_batch_is_sent_when_enough_requests_are_queued() -> None:
     """Verdicts come in the order of the batches; a third one waits."""
 
     async def story() -> None:
-        network = OneWire()
-        client = await _connected(network)
+        network = SingleChannelNetwork()
+        client = await _connect_client(network)
         answers = []
         for number in range(1 + 2 * MIN_REQUESTS_FOR_SECOND_BATCH):
             answers.append(client.authenticate(REQUEST))
@@ -193,7 +193,7 @@ def test_a_second_batch_leaves_when_enough_requests_wait_for_the_first() -> None
                 [1] if number < MIN_REQUESTS_FOR_SECOND_BATCH else [1, MIN_REQUESTS_FOR_SECOND_BATCH]
             )
         for number, size in enumerate((1, MIN_REQUESTS_FOR_SECOND_BATCH, MIN_REQUESTS_FOR_SECOND_BATCH), 1):
-            network.judge(number, size)
+            network.deny_batch(number, size)
         assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
         assert not network.wire.is_closed
 
@@ -201,26 +201,26 @@ def test_a_second_batch_leaves_when_enough_requests_wait_for_the_first() -> None
 
 
 @pytest.mark.parametrize(("number", "size"), [(2, 1), (1, 2), (1, 0)])
-def test_verdicts_on_something_else_are_refused(number: int, size: int) -> None:
+def test_verdicts_that_do_not_match_the_batch_are_rejected(number: int, size: int) -> None:
     """The service is left, and the request waits for another connection."""
 
     async def story() -> None:
-        network = OneWire()
-        asked = (await _connected(network)).authenticate(REQUEST)
+        network = SingleChannelNetwork()
+        asked = (await _connect_client(network)).authenticate(REQUEST)
         await asyncio.sleep(0.1)
-        network.judge(number, size)
+        network.deny_batch(number, size)
         assert network.wire.is_closed
         assert not asked.done()
 
     simulate(story, seed=1)
 
 
-def test_a_service_that_does_not_answer_a_probe_is_left() -> None:
+def test_a_service_that_does_not_answer_a_probe_is_disconnected() -> None:
     """Even if it is the only one that is connected: its host may have vanished, and be back."""
 
     async def story() -> None:
-        network = OneWire()
-        await _connected(network, "unix:other")
+        network = SingleChannelNetwork()
+        await _connect_client(network, "unix:other")
         assert network.wire.batches == [0]
         await asyncio.sleep(1)
         assert network.wire.is_closed
@@ -228,13 +228,13 @@ def test_a_service_that_does_not_answer_a_probe_is_left() -> None:
     simulate(story, seed=1)
 
 
-def test_verdicts_that_nobody_asked_for_are_refused() -> None:
+def test_unsolicited_verdicts_are_rejected() -> None:
     """The service is left."""
 
     async def story() -> None:
-        network = OneWire()
-        await _connected(network)
-        network.judge(1, 0)
+        network = SingleChannelNetwork()
+        await _connect_client(network)
+        network.deny_batch(1, 0)
         assert network.wire.is_closed
 
     simulate(story, seed=1)
@@ -242,10 +242,10 @@ def test_verdicts_that_nobody_asked_for_are_refused() -> None:
 
 def test_a_service_that_is_started_again_is_soon_found() -> None:
     """However long it was away, the front end tries again ten times a second."""
-    network = Deserted()
+    network = UnreachableNetwork()
 
     async def story() -> None:
-        running = asyncio.create_task(_client(network).run())
+        running = asyncio.create_task(_make_client(network).run())
         await asyncio.sleep(60)
         running.cancel()
 
@@ -254,11 +254,11 @@ def test_a_service_that_is_started_again_is_soon_found() -> None:
     assert max(later - earlier for earlier, later in pairwise(network.tried)) < 0.11
 
 
-def test_nobody_waits_for_ever_for_a_service_that_does_not_answer() -> None:
+def test_requests_to_an_unresponsive_service_time_out() -> None:
     """The client gets a retryable error in time."""
 
     async def story() -> None:
-        client = _client(Deserted())
+        client = _make_client(UnreachableNetwork())
         running = asyncio.create_task(client.run())
         async with asyncio.timeout(2 * REQUEST_TIMEOUT_SECONDS):
             with pytest.raises(PeerUnavailable, match="does not answer"):
@@ -268,7 +268,7 @@ def test_nobody_waits_for_ever_for_a_service_that_does_not_answer() -> None:
     simulate(story, 1)
 
 
-class Judge(ChannelHandler):
+class DenyingHandler(ChannelHandler):
     """An authentication service that denies every request, with its name."""
 
     def __init__(self, service: "Service") -> None:
@@ -310,7 +310,7 @@ class Service:
     async def start(self) -> None:
         """Start, or start again."""
         self.process = SimProcess(self.name, self.network.loop)
-        await self.network.of(self.process).listen(self.name, lambda: Judge(self))
+        await self.network.make_node(self.process).listen(self.name, lambda: DenyingHandler(self))
 
 
 class TwoServices:
@@ -323,24 +323,26 @@ class TwoServices:
         self.near, self.far = Service("near", self.network), Service("far", self.network)
         front_end = SimProcess("front end", loop)
         key = OperatorKey.generate(SeededRandomness(1, "front end"), "front end")
-        self.client = AuthenticationClient(self.network.of(front_end), "near", OperatorId(bytes(16)), key, ["far"])
+        self.client = AuthenticationClient(
+            self.network.make_node(front_end), "near", OperatorId(bytes(16)), key, ["far"]
+        )
         front_end.start(self.client.run())
 
-    async def asked(self) -> str:
+    async def find_responding_service(self) -> str:
         """Return the name of the service that judges a request; fail if that takes a second."""
         async with asyncio.timeout(1):
             with pytest.raises(ServiceError) as denied:
                 await self.client.authenticate(REQUEST)
         return denied.value.code
 
-    def part(self, service: Service, *, is_parted: bool = True) -> None:
+    def set_partitioned(self, service: Service, *, is_parted: bool = True) -> None:
         """Cut a service's host off, or connect it again. No connection breaks."""
-        change = self.network.part if is_parted else self.network.join
+        change = self.network.partition if is_parted else self.network.end_partition
         for pair in (("", service.name), (service.name, "")):
             change(*pair)
 
 
-def with_two_services(story: Callable[[TwoServices], Awaitable[None]]) -> None:
+def run_with_two_services(story: Callable[[TwoServices], Awaitable[None]]) -> None:
     """Tell a story with two services that are connected."""
 
     async def told() -> None:
@@ -348,7 +350,7 @@ def with_two_services(story: Callable[[TwoServices], Awaitable[None]]) -> None:
         await on.near.start()
         await on.far.start()
         await asyncio.sleep(1)
-        assert await on.asked() == "near"
+        assert await on.find_responding_service() == "near"
         await story(on)
 
     simulate(told, 1)
@@ -359,12 +361,12 @@ def test_another_service_takes_over_from_one_that_ended() -> None:
 
     async def story(on: TwoServices) -> None:
         on.near.process.kill()
-        assert await on.asked() == "far"
+        assert await on.find_responding_service() == "far"
         await on.near.start()
         await asyncio.sleep(1)
-        assert await on.asked() == "near"
+        assert await on.find_responding_service() == "near"
 
-    with_two_services(story)
+    run_with_two_services(story)
 
 
 def test_another_service_takes_over_from_a_silent_one() -> None:
@@ -372,12 +374,14 @@ def test_another_service_takes_over_from_a_silent_one() -> None:
 
     async def story(on: TwoServices) -> None:
         on.near.process.pause()
-        assert set(await asyncio.gather(*[on.asked() for _ in range(3 * MAX_BATCH_REQUESTS)])) == {"far"}
+        assert set(await asyncio.gather(*[on.find_responding_service() for _ in range(3 * MAX_BATCH_REQUESTS)])) == {
+            "far"
+        }
         on.near.process.resume()
         await asyncio.sleep(1.5)
-        assert await on.asked() == "near"
+        assert await on.find_responding_service() == "near"
 
-    with_two_services(story)
+    run_with_two_services(story)
 
 
 def test_another_service_takes_over_from_one_without_a_session() -> None:
@@ -385,18 +389,18 @@ def test_another_service_takes_over_from_one_without_a_session() -> None:
 
     async def story(on: TwoServices) -> None:
         on.near.vouchers = (b"voucher", b"")
-        assert await on.asked() == "far"
+        assert await on.find_responding_service() == "far"
         on.near.vouchers = (b"voucher", b"another")
         await asyncio.sleep(1.5)
-        assert await on.asked() == "near"
+        assert await on.find_responding_service() == "near"
         on.near.vouchers = on.far.vouchers = (b"",)
         await asyncio.sleep(1.5)
-        assert await on.asked() == MODULES_UNREACHABLE_ERROR.code
+        assert await on.find_responding_service() == MODULES_UNREACHABLE_ERROR.code
 
-    with_two_services(story)
+    run_with_two_services(story)
 
 
-def test_only_a_service_with_a_session_in_every_region_vouches() -> None:
+def test_only_a_service_with_a_session_in_every_region_is_ready() -> None:
     """Otherwise a front end that has just started would be ready, and fail the requests for one of its regions."""
 
     async def story(on: TwoServices) -> None:
@@ -408,24 +412,24 @@ def test_only_a_service_with_a_session_in_every_region_vouches() -> None:
         on.far.process.kill()
         assert not await on.client.can_authenticate()
 
-    with_two_services(story)
+    run_with_two_services(story)
 
 
 def test_a_host_that_vanished_is_not_chosen() -> None:
     """Its connection never ends, but it is checked even if another service is in use."""
 
     async def story(on: TwoServices) -> None:
-        on.part(on.far)
+        on.set_partitioned(on.far)
         await asyncio.sleep(2)
         on.near.process.kill()
         waiting = on.client.authenticate(REQUEST)
         await asyncio.sleep(1)
         assert not waiting.done()
-        on.part(on.far, is_parted=False)
+        on.set_partitioned(on.far, is_parted=False)
         with pytest.raises(ServiceError, match="far"):
             await waiting
 
-    with_two_services(story)
+    run_with_two_services(story)
 
 
 def test_services_may_be_added_and_removed() -> None:
@@ -442,6 +446,6 @@ def test_services_may_be_added_and_removed() -> None:
         on.near.process.resume()
         on.client.set_addresses("near", ["far"])
         await asyncio.sleep(1)
-        assert await on.asked() == "near"
+        assert await on.find_responding_service() == "near"
 
-    with_two_services(story)
+    run_with_two_services(story)

@@ -13,7 +13,7 @@ from keystead.transport.exchange import RequestConnection, send_one_request
 from keystead.transport.unix import UnixNetwork
 
 
-async def served(
+async def run_with_server(
     folder: Path,
     answer: Callable[[bytes], Awaitable[bytes]],
     script: Callable[[str], Awaitable[Any]],
@@ -34,7 +34,7 @@ async def served(
 
 
 @pytest.mark.parametrize("error", [FormatError("not a request"), ZeroDivisionError()])
-def test_whoever_cannot_answer_closes_the_connection(tmp_path: Path, error: Exception) -> None:
+def test_a_failing_handler_closes_the_connection(tmp_path: Path, error: Exception) -> None:
     """At once, so that nobody waits for the deadline, and whatever the error is."""
 
     async def answer(_request: bytes) -> bytes:
@@ -45,11 +45,11 @@ def test_whoever_cannot_answer_closes_the_connection(tmp_path: Path, error: Exce
             await send_one_request(UnixNetwork(), address, b"request", "the service")
 
     failures: list[str] = []
-    asyncio.run(served(tmp_path, answer, script, failures))
+    asyncio.run(run_with_server(tmp_path, answer, script, failures))
     assert failures == [type(error).__name__]
 
 
-class Impatient(ChannelHandler):
+class ImpatientClient(ChannelHandler):
     """Sends some requests on one connection, and may close it then."""
 
     def __init__(self, *requests: bytes, closes: bool = False) -> None:
@@ -83,12 +83,12 @@ def test_a_connection_carries_one_request(tmp_path: Path) -> None:
         return await asyncio.get_running_loop().create_future()
 
     async def script(address: str) -> None:
-        client = Impatient(b"one", b"two")
+        client = ImpatientClient(b"one", b"two")
         await UnixNetwork().connect(address, client)
         await client.ended
         assert client.answers == []
 
-    asyncio.run(served(tmp_path, answer, script))
+    asyncio.run(run_with_server(tmp_path, answer, script))
     assert asked == [b"one"]
 
 
@@ -104,12 +104,12 @@ def test_a_request_completes_without_its_client(tmp_path: Path) -> None:
             return request
 
         async def script(address: str) -> None:
-            client = Impatient(b"one", closes=True)
+            client = ImpatientClient(b"one", closes=True)
             await UnixNetwork().connect(address, client)
             await client.ended
             client_left.set()
             await completed.wait()
 
-        await served(tmp_path, answer, script)
+        await run_with_server(tmp_path, answer, script)
 
     asyncio.run(story())

@@ -20,7 +20,7 @@ PROXY_AUTHORIZATION = "Basic YW5uOnBAc3M="
 
 
 @pytest.fixture
-def ends() -> Iterator[tuple[HTTPConnection, socket.socket]]:
+def connection_pair() -> Iterator[tuple[HTTPConnection, socket.socket]]:
     """Return a client's connection, and the server's socket at its other end."""
     client_socket, server_socket = socket.socketpair()
     connection = HTTPConnection("localhost")
@@ -30,18 +30,18 @@ def ends() -> Iterator[tuple[HTTPConnection, socket.socket]]:
 
 
 def test_a_connection_can_be_reused_and_each_response_has_its_own_limit(
-    ends: tuple[HTTPConnection, socket.socket],
+    connection_pair: tuple[HTTPConnection, socket.socket],
 ) -> None:
-    connection, server = ends
+    connection, server = connection_pair
     for body in (b"one", b"two"):
         server.sendall(CONTINUE + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n" + body)
         response = HttpClient(3, 100, deadline_clock=lambda: 0.0).send(connection, "GET", "/", None, {})
         assert (response.status, response.read()) == (200, body)
 
 
-def test_the_deadline_applies_to_the_whole_response(ends: tuple[HTTPConnection, socket.socket]) -> None:
+def test_the_deadline_applies_to_the_whole_response(connection_pair: tuple[HTTPConnection, socket.socket]) -> None:
     """No single read is slow, but the clock advances by a second with each."""
-    connection, server = ends
+    connection, server = connection_pair
     server.sendall(LONG_CONTINUE * (DEFAULT_MAX_RESPONSE_BYTES // len(LONG_CONTINUE)))
     with pytest.raises(TimeoutError):
         HttpClient(3, deadline_clock=count().__next__).send(connection, "GET", "/", None, {})
@@ -50,9 +50,9 @@ def test_the_deadline_applies_to_the_whole_response(ends: tuple[HTTPConnection, 
 @pytest.mark.parametrize(
     "sent", [LONG_CONTINUE, b"HTTP/1.1 200 OK\r\n" + b"a:\r" * 10_000 + b"\n"], ids=["100", "headers"]
 )
-def test_the_size_limit_includes_headers(ends: tuple[HTTPConnection, socket.socket], sent: bytes) -> None:
+def test_the_size_limit_includes_headers(connection_pair: tuple[HTTPConnection, socket.socket], sent: bytes) -> None:
     """Parsing many headers takes a hundred times longer than sending them."""
-    connection, server = ends
+    connection, server = connection_pair
     server.sendall(sent * (1 + DEFAULT_MAX_RESPONSE_BYTES // len(sent)))
     with pytest.raises(HTTPException, match="too long"):
         HttpClient(3).send(connection, "GET", "/", None, {})

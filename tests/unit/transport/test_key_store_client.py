@@ -13,12 +13,12 @@ from keystead.errors import PeerUnavailable
 from keystead.transport.clients.key_store_client import KeyStoreClient
 from keystead.transport.unix import UnixNetwork
 
-ORDER = {"module": bytes(16), "proof": bytes(16), "expires": 1, "account": "", "region": "", "principal": ""}
+REQUEST_FIELDS = {"module": bytes(16), "proof": bytes(16), "expires": 1, "account": "", "region": "", "principal": ""}
 
 
-def request(task: key_store_requests.KeyStoreTask, operation: str = "Encrypt") -> bytes:
+def make_signed_request(task: key_store_requests.KeyStoreTask, operation: str = "Encrypt") -> bytes:
     """Return a request that a module signed."""
-    asked = key_store_requests.KeyStoreRequest(**ORDER, operation=operation, task=task)
+    asked = key_store_requests.KeyStoreRequest(**REQUEST_FIELDS, operation=operation, task=task)
     return key_store_requests.sign_request(asked, lambda _label, _message: bytes(64))
 
 
@@ -40,7 +40,7 @@ class Service(ChannelHandler):
         """Nothing more comes."""
 
 
-async def answers(address: str, *requests: bytes) -> list[bytes]:
+async def send_concurrently(address: str, *requests: bytes) -> list[bytes]:
     """Return the answers to orders that are given at once."""
     listener = await UnixNetwork().listen(address, Service)
     try:
@@ -53,13 +53,15 @@ async def answers(address: str, *requests: bytes) -> list[bytes]:
 def test_each_request_gets_its_own_response(tmp_path: Path) -> None:
     """Also with many concurrent requests."""
     requests = [b"%03d" % number for number in range(50)]
-    assert asyncio.run(answers(f"unix:{tmp_path}/socket", *requests)) == [request[::-1] for request in requests]
+    assert asyncio.run(send_concurrently(f"unix:{tmp_path}/socket", *requests)) == [
+        request[::-1] for request in requests
+    ]
 
 
 def test_a_refused_request_fails_at_once(tmp_path: Path) -> None:
     """The service closes the connection."""
     with pytest.raises(PeerUnavailable, match="closed the connection"):
-        asyncio.run(answers(f"unix:{tmp_path}/socket", b""))
+        asyncio.run(send_concurrently(f"unix:{tmp_path}/socket", b""))
 
 
 @pytest.mark.parametrize("address", ["", "unix:/nowhere/socket"])
@@ -69,7 +71,7 @@ def test_a_request_without_a_service_fails(address: str) -> None:
         asyncio.run(KeyStoreClient(UnixNetwork(), address).send_request(b"order"))
 
 
-class Counting(ChannelHandler):
+class CountingService(ChannelHandler):
     """Counts requests, and answers them or closes the connection."""
 
     def __init__(self, counts: dict[str, int], name: str, *, answers: bool) -> None:
@@ -93,7 +95,7 @@ class Counting(ChannelHandler):
         """Nothing more comes."""
 
 
-def sent(tmp_path: Path, order: bytes, *, first: bool | None) -> dict[str, int]:
+def count_deliveries(tmp_path: Path, order: bytes, *, first: bool | None) -> dict[str, int]:
     """Send a request twice to two services, and return how many each got.
 
     The first one answers, closes the connection, or does not run (None).
@@ -103,7 +105,7 @@ def sent(tmp_path: Path, order: bytes, *, first: bool | None) -> dict[str, int]:
     async def story() -> None:
         network = UnixNetwork()
         listeners = [
-            await network.listen(f"unix:{tmp_path}/{name}", partial(Counting, counts, name, answers=answers))
+            await network.listen(f"unix:{tmp_path}/{name}", partial(CountingService, counts, name, answers=answers))
             for name, answers in (("first", first), ("second", True))
             if answers is not None
         ]
@@ -121,23 +123,23 @@ def sent(tmp_path: Path, order: bytes, *, first: bool | None) -> dict[str, int]:
 @pytest.mark.parametrize("task", ["place", "decrypt"])
 def test_a_service_that_is_not_reached_is_replaced(tmp_path: Path, task: key_store_requests.KeyStoreTask) -> None:
     """Whatever the request, since nobody has seen it; a service that answers is kept."""
-    assert sent(tmp_path, request(task), first=None) == {"first": 0, "second": 2}
-    assert sent(tmp_path, request(task), first=True) == {"first": 2, "second": 0}
+    assert count_deliveries(tmp_path, make_signed_request(task), first=None) == {"first": 0, "second": 2}
+    assert count_deliveries(tmp_path, make_signed_request(task), first=True) == {"first": 2, "second": 0}
 
 
 @pytest.mark.parametrize(
     "order",
     [
-        *map(request, ("look", "encrypt", "decrypt", "random", "reconcile")),
-        request("manage", "DescribeCustomKeyStores"),
+        *map(make_signed_request, ("look", "encrypt", "decrypt", "random", "reconcile")),
+        make_signed_request("manage", "DescribeCustomKeyStores"),
     ],
 )
 def test_a_request_may_be_repeated_elsewhere_if_that_is_harmless(tmp_path: Path, order: bytes) -> None:
     """The service that answered gets the next request, too."""
-    assert sent(tmp_path, order, first=False) == {"first": 1, "second": 2}
+    assert count_deliveries(tmp_path, order, first=False) == {"first": 1, "second": 2}
 
 
-@pytest.mark.parametrize("order", [request("place"), request("manage", "DeleteCustomKeyStore")])
+@pytest.mark.parametrize("order", [make_signed_request("place"), make_signed_request("manage", "DeleteCustomKeyStore")])
 def test_a_request_that_may_have_changed_something_is_not_repeated(tmp_path: Path, order: bytes) -> None:
     """Another service would create a second key, or refuse the proof."""
-    assert sent(tmp_path, order, first=False) == {"first": 2, "second": 0}
+    assert count_deliveries(tmp_path, order, first=False) == {"first": 2, "second": 0}

@@ -15,12 +15,12 @@ from tests.simulators.session_modules import echo
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.transport.pool_world import PoolWorld, make_item, run_pool_scenario
 
-VOUCHER = b"voucher"
+SEALED_PROOF_KEY = b"voucher"
 
 
-def calls_only(world: PoolWorld, address: str = "module-1") -> ModuleClient:
+def start_standalone_client(world: PoolWorld, address: str = "module-1") -> ModuleClient:
     """Return a client without an owner, running in the front end's process."""
-    client = ModuleClient(world.network.of(world.front_end), address, SeededRandomness(1, "calls"))
+    client = ModuleClient(world.network.make_node(world.front_end), address, SeededRandomness(1, "calls"))
     world.front_end.start(client.run())
     return client
 
@@ -29,7 +29,7 @@ def test_a_call_waits_for_the_connection_and_is_answered() -> None:
     """A call that is made before the client is connected is made when it is; the module's refusal comes back."""
 
     async def story(world: PoolWorld) -> None:
-        client = calls_only(world)
+        client = start_standalone_client(world)
         assert client.greeting is None
         with pytest.raises(FormatError, match="sessions only"):
             await client.send_admin_request(Identify())
@@ -43,7 +43,7 @@ def test_a_call_is_given_up_at_its_deadline() -> None:
     """Nobody waits longer than CALL_DEADLINE, whether nobody listens or nobody answers."""
 
     async def story(world: PoolWorld) -> None:
-        for client in (calls_only(world, "nobody"), calls_only(world)):
+        for client in (start_standalone_client(world, "nobody"), start_standalone_client(world)):
             await asyncio.sleep(0.5)
             world.processes[0].pause()
             begun = world.loop.time()
@@ -54,11 +54,11 @@ def test_a_call_is_given_up_at_its_deadline() -> None:
     run_pool_scenario(story)
 
 
-def test_a_call_whose_connection_ends_is_not_made_again() -> None:
+def test_a_call_whose_connection_ends_is_not_retried() -> None:
     """The module may have done what it was asked, so the caller must decide."""
 
     async def story(world: PoolWorld) -> None:
-        client = calls_only(world)
+        client = start_standalone_client(world)
         await asyncio.sleep(0.5)
         world.processes[0].pause()
         call = asyncio.ensure_future(client.send_admin_request(Negotiate(b"hello")))
@@ -70,7 +70,7 @@ def test_a_call_whose_connection_ends_is_not_made_again() -> None:
     run_pool_scenario(story)
 
 
-class Silent(ChannelHandler):
+class FakeModuleHandler(ChannelHandler):
     """Accepts and says nothing, or says what no module says."""
 
     def __init__(self, message: bytes | None = None) -> None:
@@ -89,12 +89,12 @@ class Silent(ChannelHandler):
 
 
 @pytest.mark.parametrize("message", [None, b"", b"\x00garbage", b"\x01\x01garbage", b"\x02\x01garbage"])
-def test_who_is_no_module_is_left_and_tried_again(message: bytes | None) -> None:
+def test_a_peer_that_is_not_a_module_is_disconnected_and_retried(message: bytes | None) -> None:
     """Silence and garbage end the attempt; the real module is found when it is there."""
 
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
-        listener = await world.network.of(world.front_end).listen("module-1", lambda: Silent(message))
+        listener = await world.network.make_node(world.front_end).listen("module-1", lambda: FakeModuleHandler(message))
         await asyncio.sleep(2 * CONNECT_TIMEOUT_SECONDS)
         assert world.pool.live_count == 1
         await listener.close()
@@ -123,7 +123,7 @@ def test_a_module_of_another_domain_is_not_attached() -> None:
 
 
 @pytest.mark.parametrize("young", [True, False])
-def test_one_module_that_lags_does_not_cost_a_young_session(young: bool) -> None:  # noqa: FBT001 -- a case of two
+def test_one_lagging_module_does_not_invalidate_a_new_session(young: bool) -> None:  # noqa: FBT001 -- a case of two
     """A session that another module accepts is replaced only after GRACE."""
 
     async def story(world: PoolWorld) -> None:
@@ -132,11 +132,11 @@ def test_one_module_that_lags_does_not_cost_a_young_session(young: bool) -> None
         session = world.pool.session
         world.processes[0].kill()
         lagging = await world.start_module(0)
-        lagging.opened = _refuse  # type: ignore[method-assign]
+        lagging.open_operator_key_token = _refuse  # type: ignore[method-assign]
         await asyncio.sleep(5)
         assert (world.pool.session is session) is young
         assert world.pool.live_count == 1
-        assert (await world.pool.submit(make_item("still served"), VOUCHER)).body == b"still served"
+        assert (await world.pool.submit(make_item("still served"), SEALED_PROOF_KEY)).body == b"still served"
 
     def _refuse(operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
         raise FormatError("not yet")
@@ -144,7 +144,7 @@ def test_one_module_that_lags_does_not_cost_a_young_session(young: bool) -> None
     run_pool_scenario(story)
 
 
-def test_clients_stay_with_connections_that_are_cut_again_and_again() -> None:
+def test_clients_back_off_when_connections_keep_breaking() -> None:
     """A module whose connections break at once is not hammered: attempts are spaced by the backoff."""
 
     async def story(world: PoolWorld) -> None:
@@ -177,7 +177,7 @@ def test_backoff_starts_over_after_a_stable_attempt_and_accepts_another_maximum(
     assert [backoff.next_delay(uptime) for uptime in (0, 11, 0)] == [4, 1, 2]
 
 
-def test_a_fleet_without_modules_fails_clearly() -> None:
+def test_a_pool_without_modules_fails_clearly() -> None:
     """There is no session to prove with, and none to wait for."""
 
     async def story(world: PoolWorld) -> None:

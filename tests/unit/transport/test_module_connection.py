@@ -52,13 +52,13 @@ class ConnectionOwner:
         self.ends += 1
 
 
-def greeted() -> tuple[ModuleConnection, FakeChannel, ConnectionOwner]:
+def make_greeted_connection() -> tuple[ModuleConnection, FakeChannel, ConnectionOwner]:
     """Return a connection that a module greeted."""
     ear, channel = ConnectionOwner(), FakeChannel()
     connection = ModuleConnection(ear)
     connection.on_channel_open(channel)
     connection.on_channel_message(
-        encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.module(0, SeededRandomness(1, "module")).greeting())
+        encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.start_module(0, SeededRandomness(1, "module")).make_greeting())
     )
     return connection, channel, ear
 
@@ -75,11 +75,11 @@ def test_a_connection_that_was_given_up_is_closed_when_it_opens() -> None:
     simulate(story)
 
 
-def test_the_end_is_told_once() -> None:
+def test_the_close_is_reported_once() -> None:
     """``close`` and the end of the channel count as one end; messages after it are ignored."""
 
     async def story() -> None:
-        connection, _, ear = greeted()
+        connection, _, ear = make_greeted_connection()
         assert connection.is_live
         connection.close()
         connection.on_channel_close()
@@ -90,11 +90,11 @@ def test_the_end_is_told_once() -> None:
     simulate(story)
 
 
-def test_a_module_that_refuses_a_frame_is_left_with_its_reason() -> None:
+def test_a_rejected_frame_closes_the_connection_with_the_modules_reason() -> None:
     """The reason is available for the error of a later failure."""
 
     async def story() -> None:
-        connection, channel, _ = greeted()
+        connection, channel, _ = make_greeted_connection()
         connection.on_channel_message(
             encode_reply(UNSOLICITED_CALL_NUMBER, ErrorResponse(SessionExpired.number, "the session has expired"))
         )
@@ -104,11 +104,11 @@ def test_a_module_that_refuses_a_frame_is_left_with_its_reason() -> None:
     simulate(story)
 
 
-def test_nothing_is_asked_on_a_closed_connection() -> None:
+def test_no_request_is_sent_on_a_closed_connection() -> None:
     """Calls fail with PeerUnavailable."""
 
     async def story() -> None:
-        connection, _, _ = greeted()
+        connection, _, _ = make_greeted_connection()
         connection.close()
         with pytest.raises(PeerUnavailable):
             await connection.call(Identify())
@@ -116,11 +116,11 @@ def test_nothing_is_asked_on_a_closed_connection() -> None:
     simulate(story)
 
 
-def test_an_answer_that_nobody_waits_for_is_dropped() -> None:
+def test_a_response_that_nobody_waits_for_is_dropped() -> None:
     """A call that was cancelled keeps its place: the next answer goes to the next call."""
 
     async def story() -> None:
-        connection, channel, _ = greeted()
+        connection, channel, _ = make_greeted_connection()
         first, second = (asyncio.ensure_future(connection.call(Identify())) for _ in range(2))
         await asyncio.sleep(0.1)
         first.cancel()
@@ -137,11 +137,11 @@ def test_an_answer_that_nobody_waits_for_is_dropped() -> None:
     simulate(story)
 
 
-def test_a_draining_connection_closes_after_its_last_answer() -> None:
+def test_a_draining_connection_closes_after_its_last_response() -> None:
     """The channel closes after the frames in flight are answered."""
 
     async def story() -> None:
-        connection, channel, _ = greeted()
+        connection, channel, _ = make_greeted_connection()
         call = asyncio.ensure_future(connection.call(Identify()))
         await asyncio.sleep(0.1)
         connection.drain()
@@ -155,7 +155,7 @@ def test_a_draining_connection_closes_after_its_last_answer() -> None:
     simulate(story)
 
 
-def test_a_greeting_that_comes_too_late_harms_nothing() -> None:
+def test_a_late_greeting_is_harmless() -> None:
     """The greeting may arrive after the wait for it was cancelled, and before the connection closes."""
 
     async def story() -> None:
@@ -163,7 +163,7 @@ def test_a_greeting_that_comes_too_late_harms_nothing() -> None:
         connection.on_channel_open(channel)
         connection.greeting.cancel()
         connection.on_channel_message(
-            encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.module(0, SeededRandomness(1, "module")).greeting())
+            encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.start_module(0, SeededRandomness(1, "module")).make_greeting())
         )
         connection.close()
         assert channel.closed

@@ -41,14 +41,14 @@ from tests.simulators.loop import simulate
 from tests.unit.transport.pool_history import run_faulty_scenario
 from tests.unit.transport.pool_world import PoolWorld, make_item, run_pool_scenario
 
-VOUCHER = b"voucher"
+SEALED_PROOF_KEY = b"voucher"
 
 
 def test_an_item_is_answered_with_its_own_outcome() -> None:
     """Each of many concurrent items gets the outcome of its own body."""
 
     async def story(world: PoolWorld) -> None:
-        asked = [world.pool.submit(make_item(f"body {number}"), VOUCHER) for number in range(300)]
+        asked = [world.pool.submit(make_item(f"body {number}"), SEALED_PROOF_KEY) for number in range(300)]
         answers = await asyncio.gather(*asked)
         assert [answer.body for answer in answers] == [b"body %d" % number for number in range(300)]
 
@@ -63,44 +63,46 @@ def test_an_item_is_answered_with_its_own_outcome() -> None:
         (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH + 1, 2),
     ],
 )
-def test_what_is_submitted_together_travels_together(together: int, frames: int) -> None:
+def test_items_submitted_together_share_a_frame(together: int, frames: int) -> None:
     """Items of one loop turn share a frame; but it leaves as soon as it is worth it, and the rest follows it."""
 
     async def story(world: PoolWorld) -> None:
-        await asyncio.gather(*[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(together)])
+        await asyncio.gather(
+            *[world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(together)]
+        )
         assert [module.frames for module in world.modules.values()] == [frames]
 
     run_pool_scenario(story, modules=1)
 
 
-def test_large_batches_travel_apart() -> None:
+def test_large_batches_are_sent_in_separate_frames() -> None:
     """A module has time for one of them in each frame."""
 
     async def story(world: PoolWorld) -> None:
         batches = [msgspec.structs.replace(make_item(str(number)), size=MAX_ITEMS_PER_FRAME) for number in range(3)]
-        await asyncio.gather(*[world.pool.submit(batch, VOUCHER) for batch in batches])
+        await asyncio.gather(*[world.pool.submit(batch, SEALED_PROOF_KEY) for batch in batches])
         assert [module.frames for module in world.modules.values()] == [3]
 
     run_pool_scenario(story, modules=1)
 
 
-def test_an_item_travels_alone_when_nothing_else_waits() -> None:
+def test_an_item_is_sent_alone_when_nothing_else_is_queued() -> None:
     """A frame leaves on the next loop turn when a connection is idle: it does not wait for company."""
 
     async def story(world: PoolWorld) -> None:
         begun = world.loop.time()
-        await world.pool.submit(make_item("alone"), VOUCHER)
+        await world.pool.submit(make_item("alone"), SEALED_PROOF_KEY)
         assert world.loop.time() - begun <= 2 * world.network.delay[1]
 
     run_pool_scenario(story)
 
 
-def test_one_module_is_asked_while_it_can_do_it_all() -> None:
+def test_one_module_is_used_while_it_keeps_up() -> None:
     """A front end stays with one module, whose caches are warm; another front end may prefer another module."""
 
     async def story(world: PoolWorld) -> str:
         for number in range(10):
-            await world.pool.submit(make_item(str(number)), VOUCHER)
+            await world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
         ((preferred, frames),) = [(name, one.frames) for name, one in world.modules.items() if one.frames]
         assert frames == 10
         return str(preferred)
@@ -112,17 +114,15 @@ def test_one_module_is_asked_while_it_can_do_it_all() -> None:
     ("waiting", "round_trips"),
     [(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH - 1, 2), (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH, 1)],
 )
-def test_a_module_has_its_next_frame_before_it_has_answered_if_enough_items_wait(
-    waiting: int, round_trips: int
-) -> None:
+def test_frames_are_pipelined_if_enough_items_are_queued(waiting: int, round_trips: int) -> None:
     """Fewer wait until the frame under way returns, and travel with whoever comes meanwhile."""
 
     async def story(world: PoolWorld) -> None:
         world.network.delay = (MAX_BATCHING_DELAY_SECONDS / 4, MAX_BATCHING_DELAY_SECONDS / 4)
         begun = world.loop.time()
-        asked = [world.pool.submit(make_item("first"), VOUCHER)]
+        asked = [world.pool.submit(make_item("first"), SEALED_PROOF_KEY)]
         await asyncio.sleep(MAX_BATCHING_DELAY_SECONDS / 100)
-        asked += [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(waiting)]
+        asked += [world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(waiting)]
         await asyncio.gather(*asked)
         assert round((world.loop.time() - begun) / (MAX_BATCHING_DELAY_SECONDS / 2)) == round_trips
         assert [module.frames for module in world.modules.values()] == [2]
@@ -134,15 +134,15 @@ def test_a_module_that_is_late_gets_no_second_frame() -> None:
     """However many wait, they go to another one soon."""
 
     async def story(world: PoolWorld) -> None:
-        await world.pool.submit(make_item("who"), VOUCHER)
+        await world.pool.submit(make_item("who"), SEALED_PROOF_KEY)
         (preferred,) = [number for number, module in world.modules.items() if module.frames]
         world.processes[preferred].pause()
-        late = world.pool.submit(make_item("late"), VOUCHER)
+        late = world.pool.submit(make_item("late"), SEALED_PROOF_KEY)
         await asyncio.sleep(2 * MAX_BATCHING_DELAY_SECONDS)
         async with asyncio.timeout(FRAME_TIMEOUT_SECONDS / 4):
             await asyncio.gather(
                 *[
-                    world.pool.submit(make_item(str(number)), VOUCHER)
+                    world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
                     for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
                 ]
             )
@@ -156,9 +156,9 @@ def test_frames_and_their_queue_are_measured() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.network.delay = (0.001, 0.001)
-        asked = [world.pool.submit(make_item("first"), VOUCHER)]
+        asked = [world.pool.submit(make_item("first"), SEALED_PROOF_KEY)]
         await asyncio.sleep(0.0005)
-        asked += [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(3)]
+        asked += [world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(3)]
         world.pool.broadcast_committed_metadata([b"head"])
         assert measured(world)["keystead_queue_items"].value == 3
         await asyncio.gather(*asked)
@@ -175,7 +175,7 @@ def test_frames_and_their_queue_are_measured() -> None:
     run_pool_scenario(story, modules=1)
 
 
-def test_each_item_keeps_its_voucher() -> None:
+def test_each_item_keeps_its_sealed_proof_key() -> None:
     """Items of different vouchers share a frame, each voucher travels once, and each item names its own."""
     seen: list[int] = []
 
@@ -191,25 +191,25 @@ def test_each_item_keeps_its_voucher() -> None:
     run_pool_scenario(story, modules=1)
 
 
-def test_items_that_are_large_together_travel_apart() -> None:
+def test_items_too_large_for_one_frame_are_sent_separately() -> None:
     """Items that exceed a frame are split over several; a single item that is too large fails at once."""
 
     async def story(world: PoolWorld) -> None:
-        large = [world.pool.submit(make_item("x" * (1 << 20) + str(number)), VOUCHER) for number in range(20)]
+        large = [world.pool.submit(make_item("x" * (1 << 20) + str(number)), SEALED_PROOF_KEY) for number in range(20)]
         answers = await asyncio.gather(*large)
         assert [answer.body[1 << 20 :] for answer in answers] == [b"%d" % number for number in range(20)]
         assert max(int(line.rsplit(" ", 1)[1]) for line in world.network.trace) < MAX_FRAME_CONTENT_BYTES + 1024
-        too_large = world.pool.submit(make_item("x" * MAX_FRAME_CONTENT_BYTES), VOUCHER)
+        too_large = world.pool.submit(make_item("x" * MAX_FRAME_CONTENT_BYTES), SEALED_PROOF_KEY)
         with pytest.raises(ServiceError, match="LimitExceededException"):
             await too_large
-        assert (await world.pool.submit(make_item("small"), VOUCHER)).body == b"small"
+        assert (await world.pool.submit(make_item("small"), SEALED_PROOF_KEY)).body == b"small"
 
     run_pool_scenario(story)
 
 
 def test_a_response_must_have_an_outcome_for_each_item() -> None:
     """Fewer outcomes than items are none at all: nobody is answered by a module that leaves some out."""
-    asked = [PendingWorkItem(make_item(body), sha256(body.encode()), VOUCHER, None, 0) for body in "01"]
+    asked = [PendingWorkItem(make_item(body), sha256(body.encode()), SEALED_PROOF_KEY, None, 0) for body in "01"]
     outcome = WorkItemResult(sha256(b"0"), "", None, b"0")
     with pytest.raises(FormatError):
         decode_batch_outcomes(asked, encode_response_frame(ResponseFrame((outcome,))))
@@ -244,7 +244,7 @@ def test_an_operator_that_is_removed_is_served_no_more() -> None:
         for module in world.modules.values():
             module.operators.clear()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(make_item("removed"), VOUCHER)
+            await world.pool.submit(make_item("removed"), SEALED_PROOF_KEY)
 
     run_pool_scenario(story)
 
@@ -254,11 +254,12 @@ def test_a_lost_module_loses_no_item(end: str) -> None:
     """Items in flight to a dead or stopped module go to another one."""
 
     async def story(world: PoolWorld) -> None:
-        await world.pool.submit(make_item("who"), VOUCHER)
+        await world.pool.submit(make_item("who"), SEALED_PROOF_KEY)
         (preferred,) = [number for number, module in world.modules.items() if module.frames]
         begun = world.loop.time()
         asked = [
-            world.pool.submit(make_item(str(number)), VOUCHER) for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+            world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
+            for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
         ]
         getattr(world.processes[preferred], end)()
         answers = await asyncio.gather(*asked)
@@ -277,7 +278,7 @@ def test_a_module_that_returns_is_used_again() -> None:
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
         await asyncio.sleep(0.3)
-        asked = world.pool.submit(make_item("waiting"), VOUCHER)
+        asked = world.pool.submit(make_item("waiting"), SEALED_PROOF_KEY)
         await asyncio.sleep(0.3)
         assert not asked.done()
         await world.start_module(0)
@@ -286,7 +287,7 @@ def test_a_module_that_returns_is_used_again() -> None:
     run_pool_scenario(story, modules=1)
 
 
-def test_modules_that_stand_still_are_found_out() -> None:
+def test_hung_modules_are_detected() -> None:
     """One that answers is enough; a connection alone says nothing."""
 
     async def story(world: PoolWorld) -> None:
@@ -315,7 +316,7 @@ def test_nobody_waits_longer_than_the_deadline() -> None:
             process.kill()
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(make_item("lost"), VOUCHER)
+            await world.pool.submit(make_item("lost"), SEALED_PROOF_KEY)
         assert WORK_ITEM_TIMEOUT_SECONDS <= world.loop.time() - begun < WORK_ITEM_TIMEOUT_SECONDS + 0.2
 
     run_pool_scenario(story)
@@ -329,7 +330,7 @@ def test_the_deadline_holds_while_a_frame_is_under_way() -> None:
             process.pause()
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(make_item("swallowed"), VOUCHER)
+            await world.pool.submit(make_item("swallowed"), SEALED_PROOF_KEY)
         assert world.loop.time() - begun < WORK_ITEM_TIMEOUT_SECONDS + 0.2
 
     run_pool_scenario(story)
@@ -350,9 +351,9 @@ def test_an_item_that_brings_modules_down_is_given_up() -> None:
         for module in world.modules.values():
             module.execute = poisoned
         with pytest.raises(PeerUnavailable, match="no outcome after"):
-            await world.pool.submit(make_item("poison"), VOUCHER)
+            await world.pool.submit(make_item("poison"), SEALED_PROOF_KEY)
         assert attempts == MAX_WORK_ITEM_ATTEMPTS
-        assert (await world.pool.submit(make_item("food"), VOUCHER)).body == b"food"
+        assert (await world.pool.submit(make_item("food"), SEALED_PROOF_KEY)).body == b"food"
 
     run_pool_scenario(story)
 
@@ -366,18 +367,18 @@ def test_an_outcome_of_another_request_is_never_handed_out() -> None:
     async def story(world: PoolWorld) -> None:
         world.modules[0].execute = mixed
         for number in range(4):
-            answer = await world.pool.submit(make_item(str(number)), VOUCHER)
+            answer = await world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
             assert answer.body == b"%d" % number
 
     run_pool_scenario(story)
 
 
-def test_who_gives_up_disturbs_nobody() -> None:
+def test_a_cancelled_item_does_not_affect_the_others() -> None:
     """An outcome that nobody waits for any more is dropped; the others of its frame arrive."""
 
     async def story(world: PoolWorld) -> None:
-        asked = asyncio.ensure_future(world.pool.submit(make_item("never mind"), VOUCHER))
-        other = world.pool.submit(make_item("please"), VOUCHER)
+        asked = asyncio.ensure_future(world.pool.submit(make_item("never mind"), SEALED_PROOF_KEY))
+        other = world.pool.submit(make_item("please"), SEALED_PROOF_KEY)
         await asyncio.sleep(0)
         asked.cancel()
         assert (await other).body == b"please"
@@ -404,7 +405,7 @@ def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> 
         slowest = 0.0
         for number in range(300):
             begun = world.loop.time()
-            assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
+            assert (await world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)).body == b"%d" % number
             slowest = max(slowest, world.loop.time() - begun)
             session = world.pool.session
             tokens.add(session.operator_key_token)
@@ -417,7 +418,7 @@ def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> 
     run_pool_scenario(story)
 
 
-def test_a_session_does_not_rest_under_a_domain_key_that_is_not_the_newest() -> None:
+def test_a_session_under_an_older_domain_key_is_replaced() -> None:
     """As soon as the domain has a newer key another session is negotiated, and until then the old one serves."""
 
     async def story(world: PoolWorld) -> None:
@@ -441,7 +442,7 @@ def test_a_session_does_not_rest_under_a_domain_key_that_is_not_the_newest() -> 
     run_pool_scenario(story)
 
 
-def test_a_session_that_no_module_takes_is_replaced() -> None:
+def test_a_session_that_no_module_accepts_is_replaced() -> None:
     """When all modules refuse the session (here: their shared key changed), another is negotiated by itself."""
 
     async def story(world: PoolWorld) -> None:
@@ -452,7 +453,7 @@ def test_a_session_that_no_module_takes_is_replaced() -> None:
         for number in range(2):
             await world.start_module(number)
         await asyncio.sleep(2)
-        assert (await world.pool.submit(make_item("again"), VOUCHER)).body == b"again"
+        assert (await world.pool.submit(make_item("again"), SEALED_PROOF_KEY)).body == b"again"
         assert world.pool.session.operator_key_token != first.operator_key_token
 
     run_pool_scenario(story)
@@ -460,14 +461,14 @@ def test_a_session_that_no_module_takes_is_replaced() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
-def test_nothing_fails_while_the_network_and_the_modules_do(seed: int) -> None:
+def test_no_item_fails_despite_network_and_module_faults(seed: int) -> None:
     """With connections cut at random and one module at a time dead or paused, each item is answered, and rightly."""
 
     async def story(world: PoolWorld) -> None:
         world.network.cut_chance = 0.01
         asked = []
         for number in range(400):
-            asked.append(world.pool.submit(make_item(str(number)), VOUCHER))
+            asked.append(world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY))
             await asyncio.sleep(world.loop.rng.uniform(0, 0.02))
             if number % 100 == 50:
                 world.processes[0].kill()
@@ -491,7 +492,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 
 
 @pytest.mark.slow
-def test_another_process_tells_the_same_history() -> None:
+def test_another_process_produces_the_same_trace() -> None:
     """Nothing of the interpreter's own chance (hash seeds, addresses) gets into a history."""
     told = [
         subprocess.run(
@@ -506,7 +507,7 @@ def test_another_process_tells_the_same_history() -> None:
     assert told == [hashlib.sha256(run_pool_scenario(run_faulty_scenario, 7).encode()).hexdigest()] * 2
 
 
-def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
+def test_a_pool_reports_that_it_has_not_reached_a_module_yet() -> None:
     """There is no session to prove anything with, and nobody who could be asked."""
 
     async def story() -> None:
@@ -519,13 +520,13 @@ def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
     simulate(story, 1)
 
 
-def test_a_stopped_fleet_leaves_nobody_waiting() -> None:
+def test_a_stopped_pool_leaves_no_request_waiting() -> None:
     """When the fleet is cancelled, items that wait fail with PeerUnavailable."""
 
     async def story(world: PoolWorld) -> PendingReply[WorkItemResult]:
         for process in world.processes.values():
             process.kill()
-        asked = world.pool.submit(make_item("left behind"), VOUCHER)
+        asked = world.pool.submit(make_item("left behind"), SEALED_PROOF_KEY)
         await asyncio.sleep(0.1)
         return asked
 
@@ -536,13 +537,15 @@ def test_a_stopped_fleet_leaves_nobody_waiting() -> None:
         asyncio.run(outcome_of(run_pool_scenario(story)))
 
 
-def test_a_module_that_comes_has_its_part_and_one_that_goes_answers_first() -> None:
+def test_an_added_module_gets_work_and_a_removed_one_is_drained() -> None:
     """A removed module still answers the items in flight, and gets no others."""
 
     async def story(world: PoolWorld) -> None:
         former = world.modules[0]
         world.pool.set_addresses(["module-1", "module-2"])
-        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(2 * MAX_ITEMS_PER_FRAME)]
+        asked = [
+            world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(2 * MAX_ITEMS_PER_FRAME)
+        ]
         await asyncio.sleep(0)
         world.pool.set_addresses(["module-2", "module-3"])
         assert [answer.body for answer in await asyncio.gather(*asked)] == [
@@ -550,7 +553,10 @@ def test_a_module_that_comes_has_its_part_and_one_that_goes_answers_first() -> N
         ]
         await asyncio.sleep(2)
         before = former.frames
-        later = [world.pool.submit(make_item(f"later {number}"), VOUCHER) for number in range(2 * MAX_ITEMS_PER_FRAME)]
+        later = [
+            world.pool.submit(make_item(f"later {number}"), SEALED_PROOF_KEY)
+            for number in range(2 * MAX_ITEMS_PER_FRAME)
+        ]
         await asyncio.gather(*later)
         assert former.frames == before
         assert world.modules[2].frames > 0
@@ -559,13 +565,13 @@ def test_a_module_that_comes_has_its_part_and_one_that_goes_answers_first() -> N
     run_pool_scenario(story, modules=3)
 
 
-def test_a_fleet_may_lose_every_module_and_get_them_back() -> None:
+def test_a_pool_may_lose_every_module_and_get_them_back() -> None:
     """With no module listed an item waits, and is served by the first that comes."""
 
     async def story(world: PoolWorld) -> None:
         world.pool.set_addresses([])
         assert world.pool.live_count == 0
-        waiting = world.pool.submit(make_item("patient"), VOUCHER)
+        waiting = world.pool.submit(make_item("patient"), SEALED_PROOF_KEY)
         await asyncio.sleep(WORK_ITEM_TIMEOUT_SECONDS / 4)
         world.pool.set_addresses(["module-2", "module-2"])
         assert (await waiting).body == b"patient"
@@ -574,7 +580,7 @@ def test_a_fleet_may_lose_every_module_and_get_them_back() -> None:
     run_pool_scenario(story)
 
 
-def test_who_has_waited_long_enough_is_served_by_the_next_that_is_idle() -> None:
+def test_an_item_that_waited_too_long_goes_to_the_next_idle_module() -> None:
     """A module that stands still holds up nothing but what it was asked, however little else waits."""
 
     async def story(world: PoolWorld) -> None:
@@ -582,7 +588,7 @@ def test_who_has_waited_long_enough_is_served_by_the_next_that_is_idle() -> None
         world.processes[0].pause()
         asked = []
         for number in range(3):
-            asked.append(world.pool.submit(make_item(str(number)), VOUCHER))
+            asked.append(world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY))
             await asyncio.sleep(0.003)
         await asyncio.sleep(FRAME_TIMEOUT_SECONDS / 4)
         assert sum(one.done() for one in asked) == 2
@@ -590,7 +596,7 @@ def test_who_has_waited_long_enough_is_served_by_the_next_that_is_idle() -> None
     run_pool_scenario(story)
 
 
-def served(world: PoolWorld) -> set[str]:
+def collect_used_modules(world: PoolWorld) -> set[str]:
     """Return the modules that had a frame with items since the last time."""
     found = {f"module-{number + 1}" for number, module in world.modules.items() if module.items}
     for module in world.modules.values():
@@ -598,10 +604,10 @@ def served(world: PoolWorld) -> set[str]:
     return found
 
 
-async def submit_alone(world: PoolWorld, count: int = 20) -> None:
+async def submit_sequentially(world: PoolWorld, count: int = 20) -> None:
     """Submit items one after the other."""
     for number in range(count):
-        assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
+        assert (await world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)).body == b"%d" % number
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -609,11 +615,11 @@ def test_modules_of_this_host_are_preferred(seed: int) -> None:
     """Whatever module the front end begins with, and however many items come at once, as long as it is quick enough."""
 
     async def story(world: PoolWorld) -> None:
-        await submit_alone(world)
+        await submit_sequentially(world)
         await asyncio.gather(
-            *[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(MAX_ITEMS_PER_FRAME)]
+            *[world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(MAX_ITEMS_PER_FRAME)]
         )
-        assert served(world) <= set(world.near)
+        assert collect_used_modules(world) <= set(world.near)
 
     run_pool_scenario(story, seed, modules=4, remote=2)
 
@@ -623,12 +629,12 @@ def test_modules_of_other_hosts_serve_while_there_is_none_here() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
-        await submit_alone(world)
-        assert served(world) <= set(world.remote)
+        await submit_sequentially(world)
+        assert collect_used_modules(world) <= set(world.remote)
         await world.start_module(0)
         await asyncio.sleep(1)
-        await submit_alone(world)
-        assert served(world) == {"module-1"}
+        await submit_sequentially(world)
+        assert collect_used_modules(world) == {"module-1"}
 
     run_pool_scenario(story, modules=3, remote=2)
 
@@ -637,12 +643,14 @@ def test_modules_of_other_hosts_help_when_there_is_too_much_work() -> None:
     """That is, when the module here has two frames, or is late."""
 
     async def story(world: PoolWorld) -> None:
-        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(8 * MAX_ITEMS_PER_FRAME)]
+        asked = [
+            world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY) for number in range(8 * MAX_ITEMS_PER_FRAME)
+        ]
         await asyncio.gather(*asked)
-        assert served(world) == {"module-1", "module-2"}
+        assert collect_used_modules(world) == {"module-1", "module-2"}
         world.processes[0].pause()
-        await submit_alone(world, 2)
-        assert served(world) == {"module-2"}
+        await submit_sequentially(world, 2)
+        assert collect_used_modules(world) == {"module-2"}
 
     run_pool_scenario(story, remote=1)
 
@@ -656,15 +664,15 @@ def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None
         for _ in range(3):
             begun = world.loop.time()
             world.processes[0].pause()
-            late = world.pool.submit(make_item("late"), VOUCHER)
+            late = world.pool.submit(make_item("late"), SEALED_PROOF_KEY)
             await asyncio.sleep(silence)
             world.processes[0].resume()
             assert (await late).body == b"late"
             await asyncio.sleep(SLOW_RESPONSE_THRESHOLD_SECONDS)
             assert world.pool.live_count == 2
-            served(world)
-            while served(world) != {"module-1"}:
-                await submit_alone(world, 1)
+            collect_used_modules(world)
+            while collect_used_modules(world) != {"module-1"}:
+                await submit_sequentially(world, 1)
                 await asyncio.sleep(0.1)
             pauses.append(
                 round((world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / MIN_SECONDS_TO_AVOID_SLOW_MODULE)
@@ -678,13 +686,13 @@ def test_a_late_module_does_not_hold_up_others() -> None:
     """Once it is known to be late, other items leave at once, as if it were not there."""
 
     async def story(world: PoolWorld) -> None:
-        await submit_alone(world, 1)
+        await submit_sequentially(world, 1)
         (preferred,) = [number for number, module in world.modules.items() if module.items]
         world.processes[preferred].pause()
-        late = world.pool.submit(make_item("late"), VOUCHER)
+        late = world.pool.submit(make_item("late"), SEALED_PROOF_KEY)
         await asyncio.sleep(3 * SLOW_RESPONSE_THRESHOLD_SECONDS)
         begun = world.loop.time()
-        await submit_alone(world, 10)
+        await submit_sequentially(world, 10)
         assert world.loop.time() - begun < 10 * MAX_BATCHING_DELAY_SECONDS
         assert not late.done()
 
@@ -696,7 +704,7 @@ def test_a_host_that_vanishes_costs_no_item(seed: int) -> None:
     """Its modules do not close their connections, and yet each item is answered soon by those of another host."""
 
     async def story(world: PoolWorld) -> None:
-        await submit_alone(world)
+        await submit_sequentially(world)
         await asyncio.sleep(world.loop.rng.uniform(0, 1))
         asked = []
         slowest = 0.0
@@ -704,7 +712,7 @@ def test_a_host_that_vanishes_costs_no_item(seed: int) -> None:
         async def submit(number: int) -> None:
             nonlocal slowest
             begun = world.loop.time()
-            assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
+            assert (await world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)).body == b"%d" % number
             slowest = max(slowest, world.loop.time() - begun)
 
         for number in range(300):
@@ -740,7 +748,7 @@ def test_written_records_do_not_wait_for_other_hosts() -> None:
         world.lose_host()
         world.pool.broadcast_committed_metadata([b"head"])
         begun = world.loop.time()
-        await submit_alone(world, 1)
+        await submit_sequentially(world, 1)
         assert world.loop.time() - begun < MAX_BATCHING_DELAY_SECONDS
 
     run_pool_scenario(story, modules=3, remote=1)

@@ -22,7 +22,7 @@ REPORT = MonitoringReport(
 )
 
 
-class Talker(ChannelHandler):
+class SingleMessageServer(ChannelHandler):
     """Sends one message to whoever connects, or none."""
 
     def __init__(self, message: bytes | None, *, closes: bool = False) -> None:
@@ -43,18 +43,18 @@ class Talker(ChannelHandler):
         """End."""
 
 
-async def _report() -> MonitoringReport:
+async def _get_report() -> MonitoringReport:
     return REPORT
 
 
-def test_who_connects_gets_the_report(tmp_path: Path) -> None:
+def test_a_client_gets_the_report_on_connecting(tmp_path: Path) -> None:
     """Again and again, also if he talks."""
     address = f"unix:{tmp_path}/a.monitoring"
 
     async def script() -> None:
         network = UnixNetwork()
-        listener = await network.listen(address, lambda: ReportSender(_report))
-        talking = await network.connect(address, Talker(b"give me your keys"))
+        listener = await network.listen(address, lambda: ReportSender(_get_report))
+        talking = await network.connect(address, SingleMessageServer(b"give me your keys"))
         assert [await read_report(network, address) for _ in range(2)] == [REPORT, REPORT]
         talking.close()
         await listener.close()
@@ -65,17 +65,17 @@ def test_who_connects_gets_the_report(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("peer", "problem"),
     [
-        (lambda: Talker(None), "does not report"),
-        (lambda: Talker(None, closes=True), "without a report"),
-        (lambda: Talker(b"HTTP/1.1 200 OK"), "another version, or no part of Keystead"),
+        (lambda: SingleMessageServer(None), "does not report"),
+        (lambda: SingleMessageServer(None, closes=True), "without a report"),
+        (lambda: SingleMessageServer(b"HTTP/1.1 200 OK"), "another version, or no part of Keystead"),
     ],
 )
-def test_what_is_no_report_counts_as_none(peer: Callable[[], Talker], problem: str) -> None:
+def test_an_invalid_report_counts_as_missing(peer: Callable[[], SingleMessageServer], problem: str) -> None:
     """The reader waits for a limited time, and decodes nothing but reports."""
 
     async def story() -> None:
         loop = asyncio.get_running_loop()
-        network = SimNetwork(loop, 1).of(SimProcess("host", loop))
+        network = SimNetwork(loop, 1).make_node(SimProcess("host", loop))
         await network.listen("there", peer)
         with pytest.raises(PeerUnavailable, match=problem):
             await read_report(network, "there")

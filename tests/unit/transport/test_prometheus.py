@@ -10,7 +10,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.transport.http.prometheus import Reports, build_metric_families
 
 
-def page(reports: Reports) -> list[str]:
+def render_lines(reports: Reports) -> list[str]:
     """Return the lines that Prometheus reads."""
 
     class Fixed(Collector):
@@ -32,7 +32,7 @@ def test_each_kind_of_metric_has_its_lines() -> None:
         *durations.collect_samples(metrics.REQUEST_DURATION_METRIC, "Encrypt"),
         Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
     )
-    lines = page({"": MonitoringReport("", samples)})
+    lines = render_lines({"": MonitoringReport("", samples)})
     assert 'keystead_requests_total{operation="Encrypt",outcome="success"} 4.0' in lines
     assert "# TYPE keystead_requests_total counter" in lines
     buckets = [line for line in lines if line.startswith("keystead_request_duration_seconds_bucket")]
@@ -45,9 +45,9 @@ def test_each_kind_of_metric_has_its_lines() -> None:
     assert "keystead_ready 1.0" in lines
 
 
-def test_processes_of_a_host_are_told_apart() -> None:
+def test_processes_of_a_host_are_distinguished() -> None:
     """Each metric is described once, and a process that does not answer is shown to be down."""
-    lines = page(
+    lines = render_lines(
         {"module-1": MonitoringReport("", ()), "module-2": MonitoringReport("no domain", ()), "coordinator": None}
     )
     assert [line for line in lines if "ready" in line and line[0] != "#"] == [
@@ -71,9 +71,11 @@ def test_processes_of_a_host_are_told_apart() -> None:
         Sample(metrics.REQUEST_DURATION_METRIC.name, ("Encrypt",), 1.0, (1, 2)),
     ],
 )
-def test_what_the_catalogue_does_not_have_is_left_out(sample: Sample) -> None:
+def test_metrics_missing_from_the_catalogue_are_omitted(sample: Sample) -> None:
     """A compromised process or another version must not spoil the metrics of the others."""
-    assert [line for line in page({"": MonitoringReport("", (sample,))}) if line[0] != "#"] == ["keystead_ready 1.0"]
+    assert [line for line in render_lines({"": MonitoringReport("", (sample,))}) if line[0] != "#"] == [
+        "keystead_ready 1.0"
+    ]
 
 
 def test_names_follow_the_conventions_of_prometheus() -> None:

@@ -8,7 +8,7 @@ from keystead.errors import PeerUnavailable
 from keystead.transport.replies import PendingReply, ensure_task, run_coroutine_inline
 
 
-def test_whoever_settles_a_reply_resumes_who_waits_for_it():
+def test_resolving_a_reply_resumes_its_waiter():
     """At once, on the same stack, and without a task."""
     reply, seen = PendingReply(), []
 

@@ -13,7 +13,7 @@ from keystead.identifiers import AccountId, Region
 from keystead.transport.shared_memory import request_counts
 from keystead.transport.shared_memory.request_counts import SharedRequestCounts
 
-COUNTED = (AccountId("000000000000"), Region("us-east-1"), "CreateKey")
+COUNTER_KEY = (AccountId("000000000000"), Region("us-east-1"), "CreateKey")
 PROGRAM = """
 import os
 from keystead.transport.shared_memory.request_counts import SharedRequestCounts
@@ -41,11 +41,11 @@ def test_several_processes_together_stay_within_the_rate() -> None:
     assert sum(allowed) == 1000
 
 
-def test_quotas_and_accounts_are_apart() -> None:
+def test_quotas_and_accounts_are_counted_separately() -> None:
     """Nobody is throttled for others, and an infinite rate counts nothing."""
     counts = SharedRequestCounts()
-    others = [(AccountId(f"{number:012}"), *COUNTED[1:]) for number in range(1, 200)]
-    for counted in (COUNTED, *others):
+    others = [(AccountId(f"{number:012}"), *COUNTER_KEY[1:]) for number in range(1, 200)]
+    for counted in (COUNTER_KEY, *others):
         assert [counts.try_consume_quota(counted, 5.0, 1) for _ in range(2)] == [True, False]
         assert counts.try_consume_quota(counted, 5.0, inf)
         assert counts.try_consume_quota(counted, 7.0, 1)
@@ -54,15 +54,15 @@ def test_quotas_and_accounts_are_apart() -> None:
 def test_a_process_that_is_killed_while_it_counts_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """The kernel releases its lock, and earlier requests still count."""
     counts = SharedRequestCounts()
-    assert counts.try_consume_quota(COUNTED, 1.0, 1)
+    assert counts.try_consume_quota(COUNTER_KEY, 1.0, 1)
     with monkeypatch.context() as patched:
         patched.setattr(request_counts, "spend_quota", lambda *_: signal.raise_signal(signal.SIGKILL))
-        _, status = os.waitpid(in_child(lambda: counts.try_consume_quota(COUNTED, 1.0, 1)), 0)
+        _, status = os.waitpid(run_in_child(lambda: counts.try_consume_quota(COUNTER_KEY, 1.0, 1)), 0)
     assert os.waitstatus_to_exitcode(status) == -signal.SIGKILL
-    assert not counts.try_consume_quota(COUNTED, 1.0, 1)
+    assert not counts.try_consume_quota(COUNTER_KEY, 1.0, 1)
 
 
-def in_child(act: Callable[[], object]) -> int:
+def run_in_child(act: Callable[[], object]) -> int:
     """Run a function in a fork, and return the id of that process."""
     process = os.fork()
     if process == 0:

@@ -68,12 +68,12 @@ def address(tmp_path: Path) -> str:
     return f"unix:{tmp_path}/a.sock"
 
 
-async def raw(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def connect_raw(address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect without framing."""
     return await asyncio.open_unix_connection(address.removeprefix("unix:"))
 
 
-async def reach(far: Recorder, address: str) -> None:
+async def assert_reachable(far: Recorder, address: str) -> None:
     """Connect and see that a message gets there."""
     channel = await UnixNetwork().connect(address, Recorder())
     channel.send(b"reached")
@@ -108,7 +108,7 @@ def test_a_message_may_come_byte_by_byte(run: Run, address: str) -> None:
     async def main() -> None:
         far = Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
-        _, writer = await raw(address)
+        _, writer = await connect_raw(address)
         for byte in b"\x00\x00\x00\x03abc\x00\x00\x00\x00\x00\x00\x00\x01d":
             writer.write(bytes((byte,)))
             await writer.drain()
@@ -126,7 +126,7 @@ def test_a_message_above_the_limit_closes_the_channel(run: Run, address: str) ->
     async def main() -> None:
         far = Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
-        reader, writer = await raw(address)
+        reader, writer = await connect_raw(address)
         writer.write((MAX_MESSAGE_BYTES + 1).to_bytes(4, "big"))
         await far.ended.wait()
         assert far.heard.empty()
@@ -153,13 +153,13 @@ def test_a_message_above_the_limit_is_not_sent(run: Run, address: str) -> None:
     run(main())
 
 
-def test_who_does_not_read_is_closed(run: Run, address: str) -> None:
+def test_a_peer_that_does_not_read_is_disconnected(run: Run, address: str) -> None:
     """The buffer for a peer that does not read is limited."""
 
     async def main() -> None:
         far = Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
-        _, writer = await raw(address)
+        _, writer = await connect_raw(address)
         writer.write(b"\x00\x00\x00\x01x")
         await far.heard.get()
         assert far.channel is not None
@@ -210,20 +210,20 @@ def test_closing_the_listener_closes_its_channels_and_frees_the_address(run: Run
     run(main())
 
 
-def test_nobody_listening_is_an_unavailable_peer(run: Run, address: str, tmp_path: Path) -> None:
+def test_an_address_without_a_listener_raises_peer_unavailable(run: Run, address: str, tmp_path: Path) -> None:
     """Neither a missing socket nor one that its process left behind can be connected."""
 
     async def main() -> None:
         with pytest.raises(PeerUnavailable):
             await UnixNetwork().connect(address, Recorder())
-        leave_behind(tmp_path / "a.sock")
+        create_stale_socket(tmp_path / "a.sock")
         with pytest.raises(PeerUnavailable):
             await UnixNetwork().connect(address, Recorder())
 
     run(main())
 
 
-def leave_behind(path: Path) -> None:
+def create_stale_socket(path: Path) -> None:
     """Leave a socket file as a killed process does."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as end:
         end.bind(str(path))
@@ -233,10 +233,10 @@ def test_the_socket_of_a_dead_process_is_replaced(run: Run, address: str, tmp_pa
     """A stale file does not keep a service from starting."""
 
     async def main() -> None:
-        leave_behind(tmp_path / "a.sock")
+        create_stale_socket(tmp_path / "a.sock")
         far = Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
-        await reach(far, address)
+        await assert_reachable(far, address)
         await listener.close()
 
     run(main())
@@ -250,13 +250,13 @@ def test_the_address_of_a_living_process_is_refused(run: Run, address: str) -> N
         listener = await UnixNetwork().listen(address, lambda: far)
         with pytest.raises(OperatorError, match="in use"):
             await UnixNetwork().listen(address, Recorder)
-        await reach(far, address)
+        await assert_reachable(far, address)
         await listener.close()
 
     run(main())
 
 
-def test_a_file_that_is_no_socket_is_not_replaced(run: Run, address: str, tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_socket_is_not_replaced(run: Run, address: str, tmp_path: Path) -> None:
     """Nobody's data is deleted."""
 
     async def main() -> None:
@@ -310,7 +310,7 @@ def test_the_peer_is_known(run: Run, address: str) -> None:
     run(main())
 
 
-def test_a_stranger_hears_nothing(run: Run, address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unauthorized_peer_receives_nothing(run: Run, address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With ``own_user_only``, a process does not connect to a socket of another user."""
 
     async def main() -> None:
@@ -330,7 +330,7 @@ def test_a_stranger_hears_nothing(run: Run, address: str, monkeypatch: pytest.Mo
     run(main())
 
 
-class Swapped(socket.socket):
+class SymlinkSwappedSocket(socket.socket):
     """A socket whose file somebody replaces by a link at once."""
 
     def bind(self, address: Any) -> None:
@@ -343,14 +343,14 @@ class Swapped(socket.socket):
 def test_the_mode_of_no_other_file_is_changed(address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In a folder where others write, a link may take the place of the socket's file."""
     (tmp_path / "victim").touch(mode=0o400)
-    monkeypatch.setattr(socket, "socket", Swapped)
+    monkeypatch.setattr(socket, "socket", SymlinkSwappedSocket)
     with suppress(OperatorError):  # younger kernels refuse to change a link's mode
         asyncio.run(_listen(address))
     assert (tmp_path / "victim").stat().st_mode & 0o777 == 0o400
 
 
 @pytest.mark.parametrize("address", ["a.sock", "unix:", "tcp:host:1", "unix:/" + "x" * 107])
-def test_what_is_no_address_is_told_apart(address: str) -> None:
+def test_an_invalid_address_is_a_configuration_error(address: str) -> None:
     """A wrong or too long address is an error of configuration."""
     with pytest.raises(OperatorError):
         asyncio.run(_listen(address))
@@ -360,13 +360,13 @@ async def _listen(address: str) -> None:
     await UnixNetwork().listen(address, Recorder)
 
 
-def test_a_folder_that_is_missing_is_told(tmp_path: Path) -> None:
+def test_a_missing_directory_is_reported(tmp_path: Path) -> None:
     """The error has the system's message and the next step."""
     with pytest.raises(OperatorError, match="No such file"):
         asyncio.run(_listen(f"unix:{tmp_path}/missing/a.sock"))
 
 
-def test_a_socket_of_another_process_in_a_new_folder_stays(tmp_path: Path) -> None:
+def test_a_socket_of_another_process_in_a_new_directory_stays(tmp_path: Path) -> None:
     """A first start that is repeated removes the folder while the processes of the interrupted one still end."""
     folder = tmp_path / "run"
     folder.mkdir()

@@ -41,7 +41,7 @@ def test_receivers_are_reached_by_https_or_on_this_host(text: str) -> None:
     "text",
     ["http://hooks.example/", "ftp://a/", "https://", "text", "https://a:b@c/", "https://a:port/", "https://[a/", ""],
 )
-def test_others_are_refused(text: str) -> None:
+def test_other_webhook_urls_are_rejected(text: str) -> None:
     """Plain HTTP beyond this host, and what is no URL of a receiver."""
     with pytest.raises(FormatError):
         parse_webhook_url(text)
@@ -68,7 +68,7 @@ class Receiver:
         """Take an event for the log."""
         self.reported.append({"event": event, **fields})
 
-    def after(self, seconds: float, *bodies: bytes) -> list[bytes]:
+    def send_and_collect_posts(self, seconds: float, *bodies: bytes) -> list[bytes]:
         """Return what was posted after so many seconds in which these were sent."""
 
         async def story() -> None:
@@ -83,26 +83,29 @@ class Receiver:
         return [body for _, body in self.posted]
 
 
-def test_notices_are_posted_in_order() -> None:
+def test_notifications_are_posted_in_order() -> None:
     """Each once, if the receiver takes them."""
-    assert Receiver(204).after(1, b"one", b"two") == [b"one", b"two"]
+    assert Receiver(204).send_and_collect_posts(1, b"one", b"two") == [b"one", b"two"]
 
 
 @pytest.mark.parametrize("failure", [OSError("no route"), 500, 302])
-def test_a_post_that_fails_is_tried_again_with_growing_pauses(failure: int | OSError) -> None:
+def test_a_failed_post_is_retried_with_backoff(failure: int | OSError) -> None:
     """A redirect is a failure: only the configured receiver gets notifications."""
     receiver = Receiver(failure, failure, 200)
-    assert receiver.after(10, b"one", b"two") == [b"one"] * 3 + [b"two"]
+    assert receiver.send_and_collect_posts(10, b"one", b"two") == [b"one"] * 3 + [b"two"]
     first, second, third, _ = (moment for moment, _ in receiver.posted)
     assert 0.5 <= second - first <= 1
     assert 1 <= third - second <= 2
     assert not receiver.reported
 
 
-def test_a_notice_that_nobody_takes_is_dropped_and_that_is_logged_without_the_path() -> None:
+def test_an_undeliverable_notification_is_dropped_and_logged_without_the_path() -> None:
     """The next one has its own attempts."""
     receiver = Receiver(500)
-    assert receiver.after(300, b"one", b"two") == [b"one"] * MAX_DELIVERY_ATTEMPTS + [b"two"] * MAX_DELIVERY_ATTEMPTS
+    assert (
+        receiver.send_and_collect_posts(300, b"one", b"two")
+        == [b"one"] * MAX_DELIVERY_ATTEMPTS + [b"two"] * MAX_DELIVERY_ATTEMPTS
+    )
     assert [one["event"] for one in receiver.reported] == ["notice_dropped", "notice_dropped"]
     assert SECRET not in repr(receiver.reported)
 
@@ -111,7 +114,7 @@ def test_sending_never_waits() -> None:
     """Notifications beyond the limit are dropped and logged."""
     receiver = Receiver(200)
     bodies = [bytes([number]) for number in range(MAX_QUEUED_NOTIFICATIONS + 2)]
-    assert receiver.after(1, *bodies) == bodies[:MAX_QUEUED_NOTIFICATIONS]
+    assert receiver.send_and_collect_posts(1, *bodies) == bodies[:MAX_QUEUED_NOTIFICATIONS]
     assert len(receiver.reported) == 2
 
 
@@ -149,7 +152,7 @@ def test_a_real_receiver_gets_json(server: HTTPServer) -> None:
     assert Handler.received == ("/a/b?c=d", b"{}", "application/json")
 
 
-def test_a_receiver_whose_certificate_nobody_vouches_for_is_told_nothing(server: HTTPServer, tmp_path: Path) -> None:
+def test_a_receiver_with_an_untrusted_certificate_gets_nothing(server: HTTPServer, tmp_path: Path) -> None:
     """The connection ends before anything is posted."""
     certificate, key = create_localhost_certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -159,7 +162,7 @@ def test_a_receiver_whose_certificate_nobody_vouches_for_is_told_nothing(server:
         asyncio.run(post(parse_webhook_url(f"https://127.0.0.1:{server.server_port}/"), b"{}"))
 
 
-def test_a_receiver_that_goes_on_answering_is_left() -> None:
+def test_a_receiver_with_an_endless_response_is_disconnected() -> None:
     """Else it would hold up all notices after this one, and the end of the process."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
 

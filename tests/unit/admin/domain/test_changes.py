@@ -25,7 +25,7 @@ from keystead.core.domain.state import (
 )
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
-from tests.simulators.parties import member
+from tests.simulators.parties import make_domain_member
 
 
 class DomainPeers(LocalServicesClient):
@@ -38,12 +38,12 @@ class DomainPeers(LocalServicesClient):
 
     def fetch_module_public_keys(self, address: str, name: str) -> Member:
         """Return a module that is not in the domain."""
-        return msgspec.structs.replace(member(address), name=name)
+        return msgspec.structs.replace(make_domain_member(address), name=name)
 
     def collect_proposed_sealing_keys(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the offers of the modules that answer."""
         ids = sorted(one.id for one in self.domain.state.members)
-        given = dict(zip(ids, self.domain.offers(dropping), strict=True))
+        given = dict(zip(ids, self.domain.collect_proposed_sealing_keys(dropping), strict=True))
         return {module: offer for module, offer in given.items() if module not in self.silent}
 
     def fetch_proposed_sealing_key(self, address: str) -> bytes:
@@ -70,7 +70,7 @@ class DomainPeers(LocalServicesClient):
 @pytest.fixture
 def domain() -> ModuleDomain:
     """Three modules."""
-    return ModuleDomain(3).with_key()
+    return ModuleDomain(3).install_domain_key()
 
 
 @pytest.fixture
@@ -110,19 +110,19 @@ def test_a_parked_member_may_have_the_last_customers_keys(
     assert len(build_change_to_drop_domain_key(state, peers, key, [last], loses_keys=True).parked) == 1
 
 
-def test_a_drop_brings_the_offers_of_all_who_stay(domain: ModuleDomain) -> None:
+def test_a_drop_includes_the_proposed_sealing_keys_of_all_remaining_members(domain: ModuleDomain) -> None:
     """All members install the drop, and their sealing keys are renewed."""
-    old = domain.with_retired_key()
+    old = domain.replace_and_retire_domain_key()
     domain.change(build_change_to_drop_domain_key(domain.state, DomainPeers(domain), old.hex()[:12], []))
     assert [one.id for one in domain.state.dropped] == [old]
     assert SealingKeyStatus.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
 
 
-def test_a_domain_key_is_named_by_as_much_of_its_id_as_tells_it_apart(domain: ModuleDomain) -> None:
+def test_a_domain_key_is_selected_by_a_unique_prefix_of_its_id(domain: ModuleDomain) -> None:
     """An empty prefix matches nothing."""
     (only,) = domain.state.domain_keys
     assert find_domain_key(domain.state, only.id.hex()[:4].upper()) == only.id
-    domain.with_retired_key()
+    domain.replace_and_retire_domain_key()
     for digits in ("", "nothing"):
         with pytest.raises(FormatError, match="no domain key"):
             find_domain_key(domain.state, digits)
@@ -131,9 +131,9 @@ def test_a_domain_key_is_named_by_as_much_of_its_id_as_tells_it_apart(domain: Mo
         find_domain_key(msgspec.structs.replace(domain.state, domain_keys=tuple(alike)), b"same".hex())
 
 
-def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) -> None:
+def test_a_member_that_proposes_no_sealing_key_must_be_parked_explicitly(domain: ModuleDomain) -> None:
     """No module leaves the domain just because it does not answer."""
-    old = domain.with_retired_key()
+    old = domain.replace_and_retire_domain_key()
     peers = DomainPeers(domain)
     silent = domain.state.members[1]
     peers.silent.add(silent.id)
@@ -144,16 +144,16 @@ def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) 
     assert (asked.parked, len(asked.offers)) == ((silent.id,), 2)
 
 
-def test_one_who_offers_can_be_parked_all_the_same(domain: ModuleDomain) -> None:
+def test_a_member_that_proposes_a_sealing_key_can_still_be_parked(domain: ModuleDomain) -> None:
     """The offer is not in the request."""
-    old = domain.with_retired_key()
+    old = domain.replace_and_retire_domain_key()
     asked = build_change_to_drop_domain_key(
         domain.state, DomainPeers(domain), old.hex(), [domain.state.members[0].name]
     )
     assert len(asked.offers) == 2
 
 
-def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: ModuleDomain) -> None:
+def test_abandonment_applies_to_the_pending_token_or_the_named_one(domain: ModuleDomain) -> None:
     """Lost members are named, and listed once, in order."""
     peers, state = DomainPeers(domain), domain.state
     assert build_change_to_abandon_token(state, peers, None, []) == AbandonPendingDomainToken(bytes(32), ())
@@ -170,7 +170,7 @@ def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: Modul
         build_change_to_abandon_token(state, peers, None, ["module-9"])
 
 
-def test_a_recovery_names_the_complete_list(domain: ModuleDomain) -> None:
+def test_a_recovery_request_lists_all_members(domain: ModuleDomain) -> None:
     """Kept members become active, new ones are asked for their keys, and all are sorted by id."""
     peers, state = DomainPeers(domain), domain.state
     kept = msgspec.structs.replace(state.members[0], role=MemberRole.RECOVERY)

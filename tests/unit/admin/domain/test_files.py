@@ -12,9 +12,9 @@ from keystead.errors import OperatorError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import publish_genesis_document
 from tests.simulators.modules import publish
-from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
-ADA = person("ada")
+ADA = make_person("ada")
 
 
 @pytest.fixture
@@ -23,16 +23,16 @@ def parties() -> Parties:
     return Parties([ADA], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
 
 
-def test_a_request_is_its_very_bytes(parties: Parties, tmp_path: Path) -> None:
+def test_a_request_file_contains_exactly_the_signed_bytes(parties: Parties, tmp_path: Path) -> None:
     """So ssh-keygen signs the same bytes that modules verify."""
-    encoded = parties.request(AddDomainKey())
+    encoded = parties.make_change_request(AddDomainKey())
     files.write_new_file(tmp_path / "one.request", encoded)
     assert files.read_request(tmp_path / "one.request")[0] == encoded
     with pytest.raises(OperatorError, match="already"):
         files.write_new_file(tmp_path / "one.request", encoded)
 
 
-def test_only_commands_with_the_option_advise_another_output(tmp_path: Path) -> None:
+def test_only_commands_with_an_output_option_suggest_using_it(tmp_path: Path) -> None:
     """``keystead host invite``, ``init`` and ``operator keygen`` take the file in another way."""
     (tmp_path / "taken").touch()
     for write, has_option in ((files.write_new_file, False), (files.write_secret, False), (files.write_output, True)):
@@ -42,7 +42,7 @@ def test_only_commands_with_the_option_advise_another_output(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("content", [b"", b"\x80", b"a text", bytes(100)])
-def test_what_is_no_request_is_refused(content: bytes, tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_request_is_rejected(content: bytes, tmp_path: Path) -> None:
     """The error says what to do next."""
     (tmp_path / "file").write_bytes(content)
     for read in (files.read_request, files.read_approved_request):
@@ -52,9 +52,9 @@ def test_what_is_no_request_is_refused(content: bytes, tmp_path: Path) -> None:
         files.read_signatures([tmp_path / "file"])
 
 
-def test_a_signature_says_whose_it_claims_to_be(parties: Parties, tmp_path: Path) -> None:
+def test_a_signature_file_identifies_its_claimed_signer(parties: Parties, tmp_path: Path) -> None:
     """The operator's id is computed from the key in the signature."""
-    encoded = parties.request(AddDomainKey())
+    encoded = parties.make_change_request(AddDomainKey())
     files.write_signature(tmp_path / "one.sig", ADA.key.sign(SSHSIG_NAMESPACE, encoded))
     (found,) = files.read_signatures([tmp_path / "one.sig"])
     assert found.operator == ADA.operator.id
@@ -63,25 +63,25 @@ def test_a_signature_says_whose_it_claims_to_be(parties: Parties, tmp_path: Path
         files.read_signatures([tmp_path / "other.sig"])
 
 
-def published(parties: Parties, directory: Path) -> Path:
+def publish_domain_documents(parties: Parties, directory: Path) -> Path:
     """Publish the documents of a domain with one domain key."""
     disk = HostDisk(directory, public=True)
     publish_genesis_document(disk, parties.genesis)
-    token = parties.token(parties.request(AddDomainKey()), ADA)
-    parties.follow(token)
+    token = parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA)
+    parties.advance_to(token)
     publish(disk, 1, token, parties.promises)
     return directory
 
 
-def where(directory: Path, domain: str | None) -> DomainDocumentLocation:
+def make_document_location(directory: Path, domain: str | None) -> DomainDocumentLocation:
     """Return the source for copied documents."""
     return DomainDocumentLocation(data=directory, directory=directory, domain=domain)
 
 
-def test_copied_documents_prove_a_domain_without_anything_else(parties: Parties, tmp_path: Path) -> None:
+def test_copied_documents_are_enough_to_verify_a_domain(parties: Parties, tmp_path: Path) -> None:
     """An operator's machine needs no connection to the installation."""
-    directory = published(parties, tmp_path / "copied")
-    view = read_domain(where(directory, parties.state.domain.hex()))
+    directory = publish_domain_documents(parties, tmp_path / "copied")
+    view = read_domain(make_document_location(directory, parties.state.domain.hex()))
     assert (view.state, view.hash) == (parties.state, parties.hash)
     ((before, successor),) = view.iter_verified_tokens()
     assert (before.version, successor.state) == (0, parties.state)
@@ -89,14 +89,14 @@ def test_copied_documents_prove_a_domain_without_anything_else(parties: Parties,
 
 def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Path) -> None:
     """The given id decides."""
-    directory = published(parties, tmp_path / "copied")
+    directory = publish_domain_documents(parties, tmp_path / "copied")
     with pytest.raises(OperatorError, match="failed verification"):
-        read_domain(where(directory, "00" * 32))
+        read_domain(make_document_location(directory, "00" * 32))
     with pytest.raises(OperatorError, match="not a domain id"):
-        read_domain(where(directory, "a name"))
+        read_domain(make_document_location(directory, "a name"))
     with pytest.raises(OperatorError, match="is not a domain directory"):
-        read_domain(where(tmp_path / "empty", "00" * 32))
+        read_domain(make_document_location(tmp_path / "empty", "00" * 32))
     with pytest.raises(OperatorError, match="only with the domain's id"):
-        read_domain(where(directory, None))
+        read_domain(make_document_location(directory, None))
     with pytest.raises(OperatorError, match="no Keystead installation"):
         read_domain(DomainDocumentLocation(data=tmp_path / "nothing"))

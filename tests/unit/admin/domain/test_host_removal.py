@@ -21,10 +21,10 @@ from keystead.core.domain.quorum import KeyRotationQuorumRule, QuorumRules, Requ
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.core.domain.succession import apply_request
 from keystead.errors import ForbiddenError, FormatError
-from tests.simulators.parties import Parties, approve_request, make_quorum_rule, member, person
+from tests.simulators.parties import Parties, approve_request, make_domain_member, make_person, make_quorum_rule
 
-ADA = person("ada")
-COORDINATOR = person("coordinator", Permission.GOVERN, Permission.CARRY)
+ADA = make_person("ada")
+COORDINATOR = make_person("coordinator", Permission.GOVERN, Permission.CARRY)
 SERVICES = {"coordinator": Permission.CARRY, "authentication": Permission.VOUCH, "cryptography": Permission.SERVE}
 FIRST_HOST_NAMES = {"host-a", "host-a-module-1", "host-a-module-2", "identity", *SERVICES}
 
@@ -38,9 +38,15 @@ class Domain:
     """A domain that host-a founded and host-b and host-c joined, with the names that the commands give."""
 
     def __init__(self, *, is_named: bool = True) -> None:
-        link = person("host-a", Permission.LINK)
-        services = [person(name, may) for name, may in SERVICES.items() if name != "coordinator"]
-        people = [ADA, COORDINATOR, *services, person("identity", Permission.IDENTIFY), *([link] if is_named else [])]
+        link = make_person("host-a", Permission.LINK)
+        services = [make_person(name, may) for name, may in SERVICES.items() if name != "coordinator"]
+        people = [
+            ADA,
+            COORDINATOR,
+            *services,
+            make_person("identity", Permission.IDENTIFY),
+            *([link] if is_named else []),
+        ]
         rules = QuorumRules(
             make_quorum_rule(1, ADA),
             (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),),
@@ -52,9 +58,12 @@ class Domain:
             self.change(AddOperator(link.operator))
         for host in ("host-b", "host-c"):
             roles = SERVICES | {"identity": Permission.IDENTIFY}
-            joining = [person(host, Permission.LINK), *(person(f"{host}-{role}", may) for role, may in roles.items())]
+            joining = [
+                make_person(host, Permission.LINK),
+                *(make_person(f"{host}-{role}", may) for role, may in roles.items()),
+            ]
             operators = sorted((service.operator for service in joining), key=lambda operator: operator.id)
-            self.change(AddHost(member(f"{host}-module-1"), tuple(operators)))
+            self.change(AddHost(make_domain_member(f"{host}-module-1"), tuple(operators)))
 
     def request(self, change: DomainChange) -> ChangeRequest:
         return ChangeRequest(self.state.domain, self.state.domain, change, 0, bytes(16))
@@ -85,7 +94,9 @@ def domain() -> Domain:
 
 
 @pytest.mark.parametrize(("host", "expected"), [("host-a", FIRST_HOST_NAMES), ("host-b", list_names("host-b"))])
-def test_a_host_leaves_with_all_that_it_came_with(domain: Domain, host: str, expected: set[str]) -> None:
+def test_removing_a_host_removes_all_modules_and_services_that_joined_with_it(
+    domain: Domain, host: str, expected: set[str]
+) -> None:
     """A routine rule that names its coordinator does without it."""
     assert domain.list_warnings(domain.build(host)) == []
     assert domain.remove(host) == expected
@@ -98,33 +109,35 @@ def test_a_first_host_that_got_its_name_later_can_leave() -> None:
 
 def test_the_first_host_is_not_guessed_among_several_links() -> None:
     domain = Domain(is_named=False)
-    domain.change(AddOperator(person("gateway", Permission.LINK).operator))
+    domain.change(AddOperator(make_person("gateway", Permission.LINK).operator))
     with pytest.raises(FormatError, match=r"the hosts are host-b, host-c$"):
         domain.build("gateway")
 
 
 def test_a_renamed_service_leaves_with_its_host(domain: Domain) -> None:
     """Even if it now has the name of another host."""
-    domain.change(AddOperator(replace(person("host-b-identity", Permission.IDENTIFY).operator, name="host-c-storage")))
+    domain.change(
+        AddOperator(replace(make_person("host-b-identity", Permission.IDENTIFY).operator, name="host-c-storage"))
+    )
     assert domain.remove("host-c") == list_names("host-c")
     assert "host-c-storage" in domain.remove("host-b")
 
 
-def test_what_was_added_under_the_name_of_a_host_leaves_with_it(domain: Domain) -> None:
+def test_entries_added_under_the_name_of_a_host_are_removed_with_it(domain: Domain) -> None:
     """People and recovery members stay, whatever their names."""
-    domain.change(AddOperator(person("host-a-storage", Permission.SERVE).operator))
-    domain.change(AddMember(member("host-a-module-3")))
-    domain.change(AddOperator(person("host-a-identity").operator))
-    domain.change(AddMember(replace(member("host-a-module-4"), role=MemberRole.RECOVERY)))
+    domain.change(AddOperator(make_person("host-a-storage", Permission.SERVE).operator))
+    domain.change(AddMember(make_domain_member("host-a-module-3")))
+    domain.change(AddOperator(make_person("host-a-identity").operator))
+    domain.change(AddMember(replace(make_domain_member("host-a-module-4"), role=MemberRole.RECOVERY)))
     assert domain.list_warnings(domain.build("host-a")) == []
     assert domain.remove("host-a") == FIRST_HOST_NAMES | {"host-a-storage", "host-a-module-3"}
 
 
-def test_what_belongs_to_no_known_host_leaves_only_when_it_is_named(domain: Domain) -> None:
+def test_an_entry_without_a_known_host_is_removed_only_when_it_is_named(domain: Domain) -> None:
     """A service with a plain name may run on any host, so it does not leave with the first one."""
-    storage = person("storage", Permission.SERVE).operator
+    storage = make_person("storage", Permission.SERVE).operator
     domain.change(AddOperator(storage))
-    domain.change(AddMember(member("module-2")))
+    domain.change(AddMember(make_domain_member("module-2")))
     (warning,) = domain.list_warnings(domain.build("host-b"))
     assert "storage (" in warning
     assert "module-2 (" in warning
@@ -135,7 +148,7 @@ def test_what_belongs_to_no_known_host_leaves_only_when_it_is_named(domain: Doma
 
 
 @pytest.mark.parametrize("name", ["host-c-identity", "ada", "nobody", ""])
-def test_nothing_of_another_host_can_be_named_in_addition(domain: Domain, name: str) -> None:
+def test_entries_of_another_host_cannot_be_added_to_a_host_removal(domain: Domain, name: str) -> None:
     with pytest.raises(FormatError, match="not assigned to a host: there are none"):
         domain.build("host-b", also=(name,))
 
@@ -148,7 +161,7 @@ def test_an_unknown_host_is_refused(domain: Domain) -> None:
 @pytest.mark.parametrize("host", ["host-a", "host-b"])
 def test_the_services_of_a_host_leave_after_its_modules(domain: Domain, host: str) -> None:
     """As after a recovery on another host."""
-    domain.change(RecoverDomain((member("host-c-module-1"),)))
+    domain.change(RecoverDomain((make_domain_member("host-c-module-1"),)))
     removal = domain.build(host, lost=True)
     assert (removal.members, len(removal.operators), removal.lost) == ((), 5, False)
 

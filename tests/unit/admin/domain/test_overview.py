@@ -7,31 +7,33 @@ from keystead.admin.domain.overview import build_status_report, print_status
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.identifiers import DomainId, ModuleId
 
-NOW = 1_700_000_000_000
-FIRST = ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True, version=3, promised=True)
-SECOND = ModuleStatus(
+NOW_MS = 1_700_000_000_000
+FIRST_MODULE = ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True, version=3, promised=True)
+SECOND_MODULE = ModuleStatus(
     ModuleId(bytes([1]) * 16),
     "module-2",
     reachable=False,
     version=3,
     trouble="connection refused",
     waited_for=True,
-    since=NOW - 65_000,
-    retry=NOW + 250,
+    since=NOW_MS - 65_000,
+    retry=NOW_MS + 250,
 )
-STRANGER = ModuleStatus(ModuleId(bytes([2]) * 16), "", reachable=True, version=0)
-STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", (STRANGER, FIRST, SECOND), NOW - 90_000)
-QUIET = msgspec.structs.replace(STATUS, in_flight=None, stage="", begun=None)
+NON_MEMBER_MODULE = ModuleStatus(ModuleId(bytes([2]) * 16), "", reachable=True, version=0)
+STATUS = DomainStatus(
+    DomainId(bytes(32)), 3, bytes(32), 4, "accepted", (NON_MEMBER_MODULE, FIRST_MODULE, SECOND_MODULE), NOW_MS - 90_000
+)
+IDLE_STATUS = msgspec.structs.replace(STATUS, in_flight=None, stage="", begun=None)
 
 
-def test_an_installation_that_waits_says_for_whom_since_when_and_why(
+def test_a_pending_installation_reports_the_awaited_module_the_time_and_the_reason(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Members that have promised are not missing."""
     monkeypatch.setenv("COLUMNS", "200")
     report = build_status_report(STATUS, ("all is in memory",))
     assert report.waiting_for == ["module-2"]
-    print_status(report, NOW)
+    print_status(report, NOW_MS)
     printed = capsys.readouterr().out
     assert "installing version 4 (accepted) for 1 min 30 s, waiting for module-2" in printed
     assert "connection refused, for 1 min 5 s, next retry in 0.2 s" in printed
@@ -44,18 +46,23 @@ def test_an_installation_that_waits_says_for_whom_since_when_and_why(
 def test_only_a_terminal_is_shown_colours(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Files and other programs get plain text."""
     report = build_status_report(STATUS, ())
-    print_status(report, NOW)
+    print_status(report, NOW_MS)
     assert "\x1b" not in capsys.readouterr().out
     monkeypatch.setenv("FORCE_COLOR", "1")  # a terminal, as the library that prints takes it
     monkeypatch.setenv("TERM", "xterm")
-    print_status(report, NOW)
+    print_status(report, NOW_MS)
     assert "\x1b[31munreachable\x1b[0m" in capsys.readouterr().out
 
 
-def test_a_member_that_lacks_the_version_is_missing_though_nothing_is_installed() -> None:
+def test_an_outdated_member_is_reported_even_without_a_pending_installation() -> None:
     """A module that is not a member is not missing."""
-    behind = msgspec.structs.replace(SECOND, reachable=True, version=2, waited_for=False, trouble="")
-    for missing in (behind, msgspec.structs.replace(SECOND, waited_for=False)):
-        status = msgspec.structs.replace(QUIET, modules=(STRANGER, FIRST, missing))
+    behind = msgspec.structs.replace(SECOND_MODULE, reachable=True, version=2, waited_for=False, trouble="")
+    for missing in (behind, msgspec.structs.replace(SECOND_MODULE, waited_for=False)):
+        status = msgspec.structs.replace(IDLE_STATUS, modules=(NON_MEMBER_MODULE, FIRST_MODULE, missing))
         assert build_status_report(status, ()).waiting_for == ["module-2"]
-    assert build_status_report(msgspec.structs.replace(QUIET, modules=(STRANGER, FIRST)), ()).waiting_for == []
+    assert (
+        build_status_report(
+            msgspec.structs.replace(IDLE_STATUS, modules=(NON_MEMBER_MODULE, FIRST_MODULE)), ()
+        ).waiting_for
+        == []
+    )

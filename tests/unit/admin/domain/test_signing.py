@@ -26,12 +26,12 @@ PASSPHRASE = "an example"
 NAMES = ("ada", "ben", "cy")
 
 
-def ssh_keygen(*arguments: str, **environment: str) -> None:
+def run_ssh_keygen(*arguments: str, **environment: str) -> None:
     """Run the real ssh-keygen."""
     subprocess.run(["ssh-keygen", "-q", *arguments], check=True, env=os.environ | environment)
 
 
-def keystead(*arguments: object) -> int:
+def run_keystead(*arguments: object) -> int:
     """Run a command."""
     return run_cli([str(one) for one in arguments])
 
@@ -41,7 +41,7 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with a key for each operator, created by ssh-keygen."""
     folder = tmp_path_factory.mktemp("keys")
     for name in NAMES:
-        ssh_keygen("-t", "ed25519", "-N", "", "-C", name, "-f", str(folder / name))
+        run_ssh_keygen("-t", "ed25519", "-N", "", "-C", name, "-f", str(folder / name))
     return folder
 
 
@@ -56,18 +56,18 @@ def parties(keys: Path) -> Parties:
 
 
 @pytest.fixture
-def copied(parties: Parties, tmp_path: Path) -> list[object]:
+def copied_domain_options(parties: Parties, tmp_path: Path) -> list[object]:
     """Return the options for the copied documents."""
     publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     return ["--domain-directory", tmp_path / "domain", "--domain", parties.state.domain.hex()]
 
 
 @pytest.fixture
-def request_file(copied: list[object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def request_file(copied_domain_options: list[object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a request to add a domain key."""
     monkeypatch.chdir(tmp_path)
     path = tmp_path / "one.request"
-    assert keystead("domain", "request", *copied, "--output", path, "add-domain-key") == 0
+    assert run_keystead("domain", "request", *copied_domain_options, "--output", path, "add-domain-key") == 0
     return path
 
 
@@ -86,37 +86,40 @@ def agent(keys: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
 
 
 @pytest.mark.usefixtures("agent")
-def test_signatures_of_every_origin_make_one_quorum(
-    request_file: Path, keys: Path, parties: Parties, copied: list[object]
+def test_signatures_made_in_different_ways_count_toward_one_quorum(
+    request_file: Path, keys: Path, parties: Parties, copied_domain_options: list[object]
 ) -> None:
     """A key file, ssh-agent and ssh-keygen sign the same bytes, and all signatures are accepted."""
     folder = request_file.parent
     by_file, by_agent, by_keygen = folder / "a.sig", folder / "b.sig", folder / "one.request.sig"
-    assert keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", by_file) == 0
-    assert keystead("operator", "sign", request_file, "--agent", keys / "ben.pub", "-o", by_agent) == 0
-    ssh_keygen("-Y", "sign", "-n", SSHSIG_NAMESPACE, "-f", str(keys / "cy"), str(request_file))
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", by_file) == 0
+    assert run_keystead("operator", "sign", request_file, "--agent", keys / "ben.pub", "-o", by_agent) == 0
+    run_ssh_keygen("-Y", "sign", "-n", SSHSIG_NAMESPACE, "-f", str(keys / "cy"), str(request_file))
     for number, pair in enumerate(((by_file, by_agent), (by_agent, by_keygen), (by_file, by_keygen))):
         target = folder / f"{number}.approved"
-        assert keystead("operator", "gather", request_file, *pair, *copied, "-o", target) == 0
+        assert run_keystead("operator", "gather", request_file, *pair, *copied_domain_options, "-o", target) == 0
         verify_request(parties.state, parties.hash, files.read_approved_request(target), None)
 
 
-def test_one_signature_of_two_is_no_quorum_and_it_is_told_who_could_add_to_it(
-    request_file: Path, keys: Path, copied: list[object], capsys: pytest.CaptureFixture[str]
+def test_an_incomplete_quorum_is_reported_with_the_operators_who_can_still_sign(
+    request_file: Path, keys: Path, copied_domain_options: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Two signatures of one operator count once."""
     signature = request_file.parent / "a.sig"
-    assert keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", signature) == 0
-    assert keystead("operator", "gather", request_file, signature, signature, *copied) == ExitStatus.WAITING
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", signature) == 0
+    assert (
+        run_keystead("operator", "gather", request_file, signature, signature, *copied_domain_options)
+        == ExitStatus.WAITING
+    )
     told = capsys.readouterr().err
     assert "signed by ada" in told
     assert "no quorum yet" in told
     assert sorted(told.splitlines()[-1].rpartition(": ")[2].split(", ")) == ["ben", "cy"]
 
 
-def test_programs_follow_a_request_by_json(
+def test_programs_can_track_a_request_through_json_output(
     keys: Path,
-    copied: list[object],
+    copied_domain_options: list[object],
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -125,34 +128,37 @@ def test_programs_follow_a_request_by_json(
 
     def answered(*arguments: object) -> dict[str, object]:
         capsys.readouterr()
-        keystead(*arguments, "--json")
+        run_keystead(*arguments, "--json")
         found: dict[str, object] = json.loads(capsys.readouterr().out)
         return found
 
     monkeypatch.chdir(tmp_path)
     capsys.readouterr()
     assert (
-        keystead("domain", "request", *copied, "--json", "--output", "one.request", "add-domain-key") == ExitStatus.DONE
+        run_keystead("domain", "request", *copied_domain_options, "--json", "--output", "one.request", "add-domain-key")
+        == ExitStatus.DONE
     )
     written = json.loads(capsys.readouterr().out)
     assert (written["request"], written["changes"]["kind"]) == ("one.request", "add-domain-key")
     signed = answered("operator", "sign", "one.request", "--key", keys / "ada", "-o", "a.sig")
     key = (keys / "ada.pub").read_text().split()[1]
     assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}"}
-    waiting = answered("operator", "gather", "one.request", "a.sig", *copied)
+    waiting = answered("operator", "gather", "one.request", "a.sig", *copied_domain_options)
     assert (waiting["quorum"], waiting["signed_by"], waiting["approved"]) == (False, ["ada"], None)
     assert not (tmp_path / "one.request.approved").exists()
     answered("operator", "sign", "one.request", "--key", keys / "ben", "-o", "b.sig")
-    done = answered("operator", "gather", "one.request", "a.sig", "b.sig", *copied)
+    done = answered("operator", "gather", "one.request", "a.sig", "b.sig", *copied_domain_options)
     assert (done["quorum"], done["approved"]) == (True, "one.request.approved")
 
 
-def test_signatures_of_others_are_refused(request_file: Path, tmp_path: Path, copied: list[object]) -> None:
+def test_signatures_by_unknown_keys_are_rejected(
+    request_file: Path, tmp_path: Path, copied_domain_options: list[object]
+) -> None:
     """As in a module, a signature with another key invalidates the request."""
-    ssh_keygen("-t", "ed25519", "-N", "", "-f", str(tmp_path / "stranger"))
+    run_ssh_keygen("-t", "ed25519", "-N", "", "-f", str(tmp_path / "stranger"))
     signature = tmp_path / "s.sig"
-    assert keystead("operator", "sign", request_file, "--key", tmp_path / "stranger", "-o", signature) == 0
-    assert keystead("operator", "gather", request_file, signature, *copied) == ExitStatus.REFUSED
+    assert run_keystead("operator", "sign", request_file, "--key", tmp_path / "stranger", "-o", signature) == 0
+    assert run_keystead("operator", "gather", request_file, signature, *copied_domain_options) == ExitStatus.REFUSED
     assert not request_file.with_name("one.request.approved").exists()
 
 
@@ -164,78 +170,81 @@ def test_a_key_with_a_passphrase_signs_through_ssh_keygen(
     key = tmp_path / "locked"
     key.write_bytes((keys / "ada").read_bytes())
     key.chmod(0o600)
-    ssh_keygen("-p", "-P", "", "-N", PASSPHRASE, "-f", str(key))
+    run_ssh_keygen("-p", "-P", "", "-N", PASSPHRASE, "-f", str(key))
     asking = tmp_path / "ask"
     asking.write_text('#!/bin/sh\necho "$EXAMPLE_PASSPHRASE"\n')
     asking.chmod(stat.S_IRWXU)
     monkeypatch.setenv("SSH_ASKPASS", str(asking))
     monkeypatch.setenv("SSH_ASKPASS_REQUIRE", "force")
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", "another")
-    assert keystead("operator", "sign", request_file, "--key", key) == ExitStatus.UNREACHABLE
+    assert run_keystead("operator", "sign", request_file, "--key", key) == ExitStatus.UNREACHABLE
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", PASSPHRASE)
-    assert keystead("operator", "sign", request_file, "--key", key) == 0
+    assert run_keystead("operator", "sign", request_file, "--key", key) == 0
     (signature,) = files.read_signatures([request_file.with_name("one.request.sig")])
     signed = OperatorKey.load((keys / "ada").read_bytes()).sign(SSHSIG_NAMESPACE, request_file.read_bytes())
     assert signature.signature == signed
 
 
-def test_what_is_shown_is_read_from_the_bytes_that_are_signed(
-    request_file: Path, copied: list[object], capsys: pytest.CaptureFixture[str]
+def test_the_preview_is_decoded_from_the_signed_bytes(
+    request_file: Path, copied_domain_options: list[object], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A changed request is another one, or invalid; terminal and JSON agree."""
-    assert keystead("operator", "show", request_file, *copied, "--json") == 0
+    assert run_keystead("operator", "show", request_file, *copied_domain_options, "--json") == 0
     report = json.loads(capsys.readouterr().out)
     assert (report["kind"], report["changes_version"]) == ("add-domain-key", 0)
     assert {one["title"] for one in report["sections"]} == {"domain keys"}
     request_file.write_bytes(request_file.read_bytes() + b"\x00")
-    assert keystead("operator", "show", request_file, *copied) == ExitStatus.REFUSED
+    assert run_keystead("operator", "show", request_file, *copied_domain_options) == ExitStatus.REFUSED
 
 
 @pytest.mark.parametrize(("field", "told"), [("domain", "another domain"), ("predecessor", "not for version 0")])
-def test_a_request_is_shown_only_beside_the_state_that_it_changes(
-    request_file: Path, copied: list[object], capsys: pytest.CaptureFixture[str], field: str, told: str
+def test_a_request_is_shown_only_against_the_state_that_it_changes(
+    request_file: Path, copied_domain_options: list[object], capsys: pytest.CaptureFixture[str], field: str, told: str
 ) -> None:
     """A difference to any other version would mislead the signer."""
     _, asked = files.read_request(request_file)
     request_file.write_bytes(CODEC.encode(msgspec.structs.replace(asked, **{field: b"x" * 32})))
-    assert keystead("operator", "show", request_file, *copied) == ExitStatus.REFUSED
+    assert run_keystead("operator", "show", request_file, *copied_domain_options) == ExitStatus.REFUSED
     assert told in capsys.readouterr().err
 
 
-def test_what_is_to_be_installed_at_once_needs_a_quorum_at_once(
-    copied: list[object], keys: Path, capsys: pytest.CaptureFixture[str]
+def test_immediate_installation_needs_the_keys_of_a_whole_quorum(
+    copied_domain_options: list[object], keys: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The command says so before it contacts a module."""
     at_once = ["--sign-with", keys / "ada"]
-    assert keystead("domain", "request", *copied, *at_once, "add-domain-key") == ExitStatus.REFUSED
+    assert run_keystead("domain", "request", *copied_domain_options, *at_once, "add-domain-key") == ExitStatus.REFUSED
     assert "no quorum" in capsys.readouterr().err
 
 
-def test_fewer_who_may_decide_is_called_weaker(
-    copied: list[object], tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+def test_lowering_a_quorum_threshold_prints_a_warning(
+    copied_domain_options: list[object],
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A warning explains which power a change of rules gives away."""
     monkeypatch.chdir(tmp_path)
     rules = ["change-rules", "--constitutional", "1 of (ada, ben, cy)"]
-    assert keystead("domain", "request", *copied, "--output", "weaker.request", *rules) == 0
+    assert run_keystead("domain", "request", *copied_domain_options, "--output", "weaker.request", *rules) == 0
     assert "weaker quorum for constitutional changes: 1 instead of 2" in capsys.readouterr().out
     same = ["change-rules", "--constitutional", "2 of (ada, ben)"]
-    assert keystead("domain", "request", *copied, "--output", "same.request", *same) == 0
+    assert run_keystead("domain", "request", *copied_domain_options, "--output", "same.request", *same) == 0
     assert "weaker" not in capsys.readouterr().out
 
 
-def test_no_key_at_all_is_told(request_file: Path, keys: Path) -> None:
+def test_a_missing_or_unusable_signing_key_is_reported(request_file: Path, keys: Path) -> None:
     """One key signs: a public key or a missing file is refused."""
-    assert keystead("operator", "sign", request_file) == ExitStatus.USAGE
-    assert keystead("operator", "sign", request_file, "--key", keys / "ada.pub") == ExitStatus.REFUSED
-    assert keystead("operator", "sign", request_file, "--key", keys / "nobody") == ExitStatus.NOT_FOUND
+    assert run_keystead("operator", "sign", request_file) == ExitStatus.USAGE
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "ada.pub") == ExitStatus.REFUSED
+    assert run_keystead("operator", "sign", request_file, "--key", keys / "nobody") == ExitStatus.NOT_FOUND
 
 
 @pytest.mark.parametrize(("file", "status"), [("ben.pub", ExitStatus.UNREACHABLE), ("ben", ExitStatus.REFUSED)])
-def test_an_agent_signs_or_nobody_does(
+def test_signing_with_an_agent_fails_without_a_usable_agent(
     request_file: Path, keys: Path, monkeypatch: pytest.MonkeyPatch, file: str, status: ExitStatus
 ) -> None:
     """Without an agent, the private key beside the public one is not used. A private key file is refused."""
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
-    assert keystead("operator", "sign", request_file, "--agent", keys / file) == status
+    assert run_keystead("operator", "sign", request_file, "--agent", keys / file) == status
     assert not request_file.with_name("one.request.sig").exists()

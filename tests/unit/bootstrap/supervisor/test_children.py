@@ -28,7 +28,7 @@ from tests.simulators.loop import simulate
 pytestmark = pytest.mark.slow
 
 RANDOMNESS = SystemRandomness()
-SLEEPER = "import os, sys, time; print(os.getpid(), flush=True); time.sleep(600)"
+SLEEPING_PROGRAM = "import os, sys, time; print(os.getpid(), flush=True); time.sleep(600)"
 
 
 @pytest.fixture(autouse=True)
@@ -38,30 +38,30 @@ def any_program(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watchdog, "KEYSTEAD_COMMAND", (sys.executable, "-c"))
 
 
-def _lines(log: Path) -> list[str]:
+def _read_log_words(log: Path) -> list[str]:
     return log.read_text().split() if log.exists() else []
 
 
-async def pids(log: Path, count: int) -> list[int]:
+async def wait_for_pids(log: Path, count: int) -> list[int]:
     """Wait until a role has written this many process ids, and return them."""
     while True:
-        lines = _lines(log)
+        lines = _read_log_words(log)
         if len(lines) >= count:
             return [int(line) for line in lines]
         await asyncio.sleep(0.01)
 
 
-def test_a_role_that_is_killed_is_started_again(tmp_path: Path) -> None:
+def test_a_killed_service_is_restarted(tmp_path: Path) -> None:
     """A new process is started after kill -9, and the terminal shows a message."""
 
     async def scenario() -> None:
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
         log = tmp_path / "role.log"
-        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPER,), log=log))
-        (first,) = await pids(log, 1)
+        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPING_PROGRAM,), log=log))
+        (first,) = await wait_for_pids(log, 1)
         psutil.Process(first).kill()
-        _, second = await pids(log, 2)
+        _, second = await wait_for_pids(log, 2)
         assert second != first
         assert told == [f"sleeper ended (signal 9) and is started again; its log is {log}"]
         await kept.stop()
@@ -70,7 +70,7 @@ def test_a_role_that_is_killed_is_started_again(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_role_that_cannot_be_started_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_service_that_cannot_be_started_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A lack of processes or memory is reported, and the start is retried."""
 
     async def scenario() -> None:
@@ -86,8 +86,8 @@ def test_a_role_that_cannot_be_started_is_tried_again(tmp_path: Path, monkeypatc
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
         log = tmp_path / "role.log"
-        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPER,), log=log))
-        (process,) = await pids(log, 1)
+        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPING_PROGRAM,), log=log))
+        (process,) = await wait_for_pids(log, 1)
         assert ["is tried again" in line for line in told] == [True, True]
         assert "Cannot allocate memory" in told[1]
         await kept.stop()
@@ -96,7 +96,7 @@ def test_a_role_that_cannot_be_started_is_tried_again(tmp_path: Path, monkeypatc
     asyncio.run(scenario())
 
 
-def test_a_role_that_ends_at_once_is_started_less_and_less_often(
+def test_a_service_that_exits_immediately_is_restarted_with_backoff(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each wait is twice as long as the former one."""
@@ -149,12 +149,12 @@ def test_a_program_that_is_not_keystead_gets_its_own_command_and_variables(tmp_p
         kept.add(role)
         await ended.wait()
         await kept.stop()
-        assert _lines(role.log)[:2] == ["2", "LC_CTYPE"]
+        assert _read_log_words(role.log)[:2] == ["2", "LC_CTYPE"]
 
     asyncio.run(scenario())
 
 
-def refuses(problem: str, *, may_pass: bool = False) -> str:
+def make_refusing_program(problem: str, *, may_pass: bool = False) -> str:
     """Return a program that reports a refusal, as a role does."""
     return (
         "import sys\n"
@@ -165,13 +165,13 @@ def refuses(problem: str, *, may_pass: bool = False) -> str:
     )
 
 
-def test_a_role_that_a_person_has_to_help_ends_the_start(tmp_path: Path) -> None:
+def test_a_service_that_needs_an_operator_aborts_startup(tmp_path: Path) -> None:
     """The terminal shows the role's own message, and the role is not restarted."""
 
     async def scenario() -> None:
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
-        kept.add(ProcessSpec(name="module", arguments=(refuses("no root slot"),), log=tmp_path / "log"))
+        kept.add(ProcessSpec(name="module", arguments=(make_refusing_program("no root slot"),), log=tmp_path / "log"))
         refusal = await kept.startup_error
         assert (refusal.problem, refusal.next_step) == ("module cannot start: no root slot", "mend it")
         assert told == []
@@ -180,16 +180,18 @@ def test_a_role_that_a_person_has_to_help_ends_the_start(tmp_path: Path) -> None
     asyncio.run(scenario())
 
 
-def test_a_role_whose_trouble_may_pass_is_tried_again(tmp_path: Path) -> None:
+def test_a_service_with_a_transient_error_is_retried(tmp_path: Path) -> None:
     """It is reported once, and the start of the service continues."""
 
     async def scenario() -> None:
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
-        program = lives(tmp_path / "runs", *[refuses("in use", may_pass=True)] * 3, SLEEPER)
+        program = make_program_varying_by_start(
+            tmp_path / "runs", *[make_refusing_program("in use", may_pass=True)] * 3, SLEEPING_PROGRAM
+        )
         log = tmp_path / "log"
         kept.add(ProcessSpec(name="module", arguments=(program,), log=log))
-        await pids(log, 1)
+        await wait_for_pids(log, 1)
         assert told == [f"module cannot start and is tried again: in use; mend it; its log is {log}"]
         assert not kept.startup_error.done()
         await kept.stop()
@@ -197,7 +199,7 @@ def test_a_role_whose_trouble_may_pass_is_tried_again(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_role_tells_its_supervisor_of_a_file_that_it_cannot_use(
+def test_a_service_reports_an_unusable_file_to_its_supervisor(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The same message is in its log, without a traceback."""
@@ -216,15 +218,15 @@ def test_a_role_tells_its_supervisor_of_a_file_that_it_cannot_use(
     assert capfd.readouterr().err == f"keystead: {refusal}\n"
 
 
-def test_one_role_of_a_group_is_enough(tmp_path: Path) -> None:
+def test_one_service_of_a_group_is_enough(tmp_path: Path) -> None:
     """Only when the last role of the group cannot start does the start fail."""
 
     async def scenario() -> None:
         told: asyncio.Queue[str] = asyncio.Queue()
         kept = Supervisor(told.put_nowait, RANDOMNESS)
         log = tmp_path / "log"
-        kept.add(ProcessSpec(name="one", arguments=(refuses("no slot"),), log=log, group="modules"))
-        kept.add(ProcessSpec(name="other", arguments=(SLEEPER,), log=log, group="modules"))
+        kept.add(ProcessSpec(name="one", arguments=(make_refusing_program("no slot"),), log=log, group="modules"))
+        kept.add(ProcessSpec(name="other", arguments=(SLEEPING_PROGRAM,), log=log, group="modules"))
         assert await told.get() == f"one cannot start and is tried again: no slot; mend it; its log is {log}"
         assert not kept.startup_error.done()
         await kept.remove("other")
@@ -234,7 +236,7 @@ def test_one_role_of_a_group_is_enough(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_roles_stop_in_reverse_order(tmp_path: Path) -> None:
+def test_services_stop_in_reverse_order(tmp_path: Path) -> None:
     """The role that was added last uses the others, and ends first."""
 
     async def scenario() -> None:
@@ -251,20 +253,20 @@ def test_roles_stop_in_reverse_order(tmp_path: Path) -> None:
         kept = Supervisor(lambda _line: None, RANDOMNESS)
         for name in ("first", "second", "third"):
             kept.add(ProcessSpec(name=name, arguments=(program, name), log=tmp_path / name))
-            await pids(tmp_path / name, 1)
+            await wait_for_pids(tmp_path / name, 1)
         await kept.stop()
         assert order.read_text().split() == ["third", "second", "first"]
 
     asyncio.run(scenario())
 
 
-def test_a_role_that_does_not_stop_is_killed(tmp_path: Path) -> None:
+def test_a_service_that_does_not_stop_is_killed(tmp_path: Path) -> None:
     """It is killed after the grace period, and what it leaves is removed."""
     remains = tmp_path / "remains"
     remains.touch()
 
     async def scenario() -> None:
-        stubborn = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); " + SLEEPER
+        stubborn = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); " + SLEEPING_PROGRAM
         kept = Supervisor(lambda _line: None, RANDOMNESS)
         kept.add(
             ProcessSpec(
@@ -275,7 +277,7 @@ def test_a_role_that_does_not_stop_is_killed(tmp_path: Path) -> None:
                 leftover_files=(remains,),
             )
         )
-        (process,) = await pids(tmp_path / "log", 1)
+        (process,) = await wait_for_pids(tmp_path / "log", 1)
         await kept.stop()
         assert not psutil.pid_exists(process)
         assert not remains.exists()
@@ -298,7 +300,7 @@ def test_the_watchdog_starts_a_killed_supervisor_again(tmp_path: Path) -> None:
     assert told == ["the supervisor ended (status -9) and is started again"] * 2
 
 
-def test_nothing_of_a_dead_supervisor_runs_when_the_next_one_starts(tmp_path: Path) -> None:
+def test_children_of_a_dead_supervisor_exit_before_the_next_one_starts(tmp_path: Path) -> None:
     """The watchdog waits until all processes of the former supervisor have ended."""
     last_words = tmp_path / "last words"
     orphan = (
@@ -311,21 +313,26 @@ def test_nothing_of_a_dead_supervisor_runs_when_the_next_one_starts(tmp_path: Pa
     dies = f"import subprocess; {leaves}; os.kill(os.getpid(), 9)"
     follows = f"assert os.path.exists({str(last_words)!r})"
     told: list[str] = []
-    assert Watchdog((lives(tmp_path / "runs", dies, follows),), (), told.append).run() == 0
+    assert Watchdog((make_program_varying_by_start(tmp_path / "runs", dies, follows),), (), told.append).run() == 0
     assert told == ["the supervisor ended (status -9) and is started again"]
 
 
-def test_who_was_there_before_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_watchdog_does_not_wait_for_preexisting_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Children from before the watchdog started are ignored."""
-    with subprocess.Popen([sys.executable, "-c", SLEEPER]) as stranger:
+    with subprocess.Popen([sys.executable, "-c", SLEEPING_PROGRAM]) as stranger:
         monkeypatch.setattr(watchdog, "ORPHAN_EXIT_TIMEOUT_SECONDS", 600.0)
         told: list[str] = []
-        assert Watchdog((lives(tmp_path / "runs", "os.kill(os.getpid(), 9)", "pass"),), (), told.append).run() == 0
+        assert (
+            Watchdog(
+                (make_program_varying_by_start(tmp_path / "runs", "os.kill(os.getpid(), 9)", "pass"),), (), told.append
+            ).run()
+            == 0
+        )
         assert told == ["the supervisor ended (status -9) and is started again"]
         stranger.kill()
 
 
-def lives(runs: Path, *programs: str) -> str:
+def make_program_varying_by_start(runs: Path, *programs: str) -> str:
     """Return a program that behaves differently at each start."""
     return (
         "import os, sys\n"
@@ -336,28 +343,33 @@ def lives(runs: Path, *programs: str) -> str:
     )
 
 
-def test_a_refused_supervisor_is_not_tried_again(tmp_path: Path) -> None:
+def test_a_supervisor_that_reports_a_startup_failure_is_not_restarted(tmp_path: Path) -> None:
     """The supervisor has reported the reason, and the watchdog returns its status."""
     told: list[str] = []
-    program = lives(tmp_path / "runs", f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)")
+    program = make_program_varying_by_start(
+        tmp_path / "runs", f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
+    )
     assert Watchdog((program,), (), told.append).run() == 3
     assert told == []
 
 
-def test_a_crash_is_no_refusal(tmp_path: Path) -> None:
+def test_a_crash_is_not_treated_as_a_reported_startup_failure(tmp_path: Path) -> None:
     """A traceback leads to a restart, although the exit status is the same as after a refusal."""
     told: list[str] = []
-    assert Watchdog((lives(tmp_path / "runs", "raise KeyError", "pass"),), (), told.append).run() == 0
+    assert (
+        Watchdog((make_program_varying_by_start(tmp_path / "runs", "raise KeyError", "pass"),), (), told.append).run()
+        == 0
+    )
     assert told == ["the supervisor ended (status 1) and is started again"]
 
 
-def test_a_service_that_was_ready_comes_back_whatever_it_is_refused(tmp_path: Path) -> None:
+def test_a_supervisor_that_was_ready_is_restarted_even_after_a_startup_failure(tmp_path: Path) -> None:
     """After the service was ready, the supervisor is restarted even after a refusal, and knows that clients wait."""
     told: list[str] = []
     refused = f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
     ready = f"assert sys.argv[2:] == []; say({watchdog.READY_STATUS_BYTE!r}); raise SystemExit(4)"
     back = f"assert sys.argv[2:] == [{watchdog.SUPERVISOR_RESTARTED_ARGUMENT!r}]"
-    program = lives(tmp_path / "runs", ready, refused, refused, back)
+    program = make_program_varying_by_start(tmp_path / "runs", ready, refused, refused, back)
     assert Watchdog((program,), (), told.append).run() == 0
     assert told == [f"the supervisor ended (status {status}) and is started again" for status in (4, 3, 3)]
 
@@ -379,7 +391,7 @@ def test_a_supervisor_that_cannot_be_started_is_tried_again(monkeypatch: pytest.
     assert "cannot be started ([Errno 11] Resource temporarily unavailable)" in line
 
 
-def test_a_watchdog_told_while_it_starts_its_child_stops_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_watchdog_signalled_while_starting_its_child_stops_the_child(monkeypatch: pytest.MonkeyPatch) -> None:
     """The signal is passed on to the new child."""
     started: list[subprocess.Popen[bytes]] = []
 
@@ -395,7 +407,9 @@ def test_a_watchdog_told_while_it_starts_its_child_stops_it(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("elsewhere", [False, True])
-def test_a_watchdog_told_between_two_children_does_not_wait(monkeypatch: pytest.MonkeyPatch, elsewhere: bool) -> None:  # noqa: FBT001
+def test_a_watchdog_signalled_during_the_restart_delay_exits_immediately(
+    monkeypatch: pytest.MonkeyPatch, elsewhere: bool
+) -> None:  # noqa: FBT001
     """The wait ends, and no further child is started."""
     monkeypatch.setattr(children, "INITIAL_RESTART_DELAY_SECONDS", 600.0)
     told: list[str] = []
@@ -434,14 +448,14 @@ def test_a_watchdog_outlives_a_hang_up_under_nohup(tmp_path: Path) -> None:
 
     hang_up = "import signal; os.kill(os.getppid(), signal.SIGHUP); raise SystemExit(4)"
     try:
-        assert Watchdog((lives(runs, hang_up, "pass"),), (), report).run() == 0
+        assert Watchdog((make_program_varying_by_start(runs, hang_up, "pass"),), (), report).run() == 0
     finally:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])
     assert runs.read_text() == "xx"
 
 
 @pytest.mark.parametrize(("too_late", "status"), [(False, 0), (True, 1)])
-def test_nobody_is_left_behind_by_a_parent_that_died_early(too_late: bool, status: int) -> None:  # noqa: FBT001
+def test_a_parent_that_dies_early_leaves_no_orphans(too_late: bool, status: int) -> None:  # noqa: FBT001
     """The child exits if its parent died before the kernel was asked to signal that."""
     parent = 1 if too_late else os.getpid()
     bound = partial(children.set_parent_death_signal, signal.SIGKILL, parent)
@@ -457,7 +471,7 @@ def handlers() -> Iterator[None]:
         signal.signal(number, handler)
 
 
-def test_a_role_that_is_removed_ends_and_is_not_started_again(tmp_path: Path) -> None:
+def test_a_removed_service_stops_and_is_not_restarted(tmp_path: Path) -> None:
     """The other roles continue."""
 
     async def scenario() -> None:
@@ -465,8 +479,8 @@ def test_a_role_that_is_removed_ends_and_is_not_started_again(tmp_path: Path) ->
         kept = Supervisor(told.append, RANDOMNESS)
         logs = {name: tmp_path / f"{name}.log" for name in ("stays", "goes")}
         for name, log in logs.items():
-            kept.add(ProcessSpec(name=name, arguments=(SLEEPER,), log=log))
-        (staying,), (going,) = [await pids(log, 1) for log in logs.values()]
+            kept.add(ProcessSpec(name=name, arguments=(SLEEPING_PROGRAM,), log=log))
+        (staying,), (going,) = [await wait_for_pids(log, 1) for log in logs.values()]
         await kept.remove("goes")
         assert not psutil.pid_exists(going)
         assert psutil.pid_exists(staying)

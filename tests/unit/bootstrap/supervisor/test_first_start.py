@@ -33,7 +33,7 @@ from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
-HELD = 20.0
+STARTUP_DELAY_SECONDS = 20.0
 """Virtual seconds that each process takes to start."""
 
 
@@ -66,18 +66,20 @@ class BusyHost:
     def add(self, service: ProcessSpec) -> None:
         """Start a role."""
         process = SimProcess(service.name, self.loop)
-        node = self.network.of(process)
+        node = self.network.make_node(process)
         if service.name == COORDINATOR_SERVICE:
-            process.start(self._held(service, self._coordinate(process)))
+            process.start(self._start_after_delay(service, self._coordinate(process)))
             return
         (host,) = [host for host in self.domain.hosts if host.name == service.name]
         process.start(
-            self._held(service, node.listen(format_socket_address(service.name), partial(PinnedHandler, host)))
+            self._start_after_delay(
+                service, node.listen(format_socket_address(service.name), partial(PinnedHandler, host))
+            )
         )
 
-    async def _held(self, role: ProcessSpec, begin: Coroutine[object, object, object]) -> None:
+    async def _start_after_delay(self, role: ProcessSpec, begin: Coroutine[object, object, object]) -> None:
         self.held.add(role.name)
-        await asyncio.sleep(HELD)
+        await asyncio.sleep(STARTUP_DELAY_SECONDS)
         await begin
 
     async def _coordinate(self, process: SimProcess) -> None:
@@ -88,7 +90,7 @@ class BusyHost:
         coordinator = Coordinator(
             ledger, MemoryTokenRepository(), MemoryKeyRepository(), documents, clock, lambda *_, **__: None
         )
-        node, dice = self.network.of(process), SeededRandomness(1, "couriers")
+        node, dice = self.network.make_node(process), SeededRandomness(1, "couriers")
         installers = [
             DomainTokenInstaller(coordinator, node, format_socket_address(name), clock, dice, lambda *_, **__: None)
             for name in DEFAULT_MODULES
@@ -101,7 +103,7 @@ class BusyHost:
         )
 
 
-def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_first_start_waits_for_slow_processes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A delay of 20 seconds per process changes nothing about the domain."""
     monkeypatch.chdir(tmp_path)
     (place,) = list_region_directories(["us-east-1"])
@@ -121,7 +123,7 @@ def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeyp
 
     async def story() -> None:
         host = BusyHost()
-        supervisor = host.network.of(SimProcess("supervisor", host.loop))
+        supervisor = host.network.make_node(SimProcess("supervisor", host.loop))
         founded = await run_first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
         assert host.held == {*DEFAULT_MODULES, COORDINATOR_SERVICE}
         for module in host.domain.hosts:

@@ -24,7 +24,7 @@ PLAN = StartupPlan(
 )
 
 
-def test_it_names_what_clients_need_and_how_far_roles_are_kept_apart() -> None:
+def test_the_banner_shows_client_settings_and_service_isolation() -> None:
     """It has endpoint, regions, account, credentials and isolation."""
     told = format_ready_banner(PLAN, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
     assert dict(re.findall(r"^  ([a-z: ]+?)  +(.+)$", told, re.MULTILINE)) == {
@@ -38,12 +38,12 @@ def test_it_names_what_clients_need_and_how_far_roles_are_kept_apart() -> None:
     }
 
 
-def test_it_says_how_to_get_an_access_key_that_is_not_kept() -> None:
+def test_the_banner_explains_how_to_get_an_access_key_if_none_is_stored() -> None:
     """As after the restore of a host in production."""
     assert "keystead principal key root --data /data" in format_ready_banner(PLAN, None, 1.25)
 
 
-def test_it_names_the_storage_service_if_there_is_one() -> None:
+def test_the_banner_names_the_storage_service_if_there_is_one() -> None:
     plan = msgspec.structs.replace(
         PLAN, storage=StoragePlan(port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed"))
     )
@@ -52,7 +52,7 @@ def test_it_names_the_storage_service_if_there_is_one() -> None:
     )
 
 
-def test_a_start_that_times_out_says_so(monkeypatch, tmp_path) -> None:
+def test_a_startup_timeout_is_reported_as_a_timeout(monkeypatch, tmp_path) -> None:
     """Not that a file cannot be used."""
 
     def too_slow(*_):

@@ -9,7 +9,7 @@ from keystead.bootstrap.supervisor.children import (
 )
 
 
-def test_a_process_that_does_not_come_up_is_left_alone_for_longer_each_time() -> None:
+def test_the_restart_delay_doubles_up_to_a_maximum() -> None:
     """The waits double up to a maximum."""
     restarts = create_restart_backoff()
     waits = [restarts.next_delay(STABLE_UPTIME_SECONDS / 4) for _ in range(12)]
@@ -25,7 +25,7 @@ def test_a_process_that_does_not_come_up_is_left_alone_for_longer_each_time() ->
     ] * 2
 
 
-def test_a_process_that_was_up_does_not_wait_for_what_was_before() -> None:
+def test_stable_uptime_resets_the_restart_delay() -> None:
     """It restarts as quickly as after its first failure."""
     restarts = create_restart_backoff()
     for _ in range(12):

@@ -31,25 +31,25 @@ from tests.simulators.audit_trails import (
     make_session_claims,
     make_user_claims,
 )
-from tests.simulators.parties import module
+from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
 
-SIGNING = module("module-1").signing
-ID = module("module-1").id
+SIGNING_KEY = make_module_identity("module-1").signing
+ID = make_module_identity("module-1").id
 OTHER = "444455556666"
-THEIRS = key_arn(REGION, OTHER, "00000000-0000-4000-8000-000000000003")
+OTHER_ACCOUNT_KEY_ARN = key_arn(REGION, OTHER, "00000000-0000-4000-8000-000000000003")
 
 
-def permitted(level: int = 3) -> PermittedFormatLevel:
+def make_permitted_level(level: int = 3) -> PermittedFormatLevel:
     """Return what a coordinator has told the module."""
     found = PermittedFormatLevel()
     found.raise_to(level)
     return found
 
 
-def started(log: MemoryLog) -> AuditTrail:
+def start_audit_trail(log: MemoryLog) -> AuditTrail:
     """Return the trail of a module that has just started."""
-    return AuditTrail(log, SIGNING, permitted())
+    return AuditTrail(log, SIGNING_KEY, make_permitted_level())
 
 
 def read(log: MemoryLog, first: int = 1) -> tuple[TrailReader, list[int]]:
@@ -59,13 +59,13 @@ def read(log: MemoryLog, first: int = 1) -> tuple[TrailReader, list[int]]:
     return reader, numbers
 
 
-def test_a_use_concerns_the_caller_and_who_owns_a_key() -> None:
+def test_an_audit_record_concerns_the_caller_and_the_key_owner() -> None:
     """It counts once in the trail. Nobody can write into the trail of an account that does not admit him."""
     log = MemoryLog()
-    trail = started(log)
-    trail.record(make_audit_block(1, keys=(THEIRS, KEY_ARN), contexts=({}, {})))
-    trail.record(make_audit_block(2, keys=(THEIRS,)))
-    trail.record(make_audit_block(3, keys=(THEIRS,), code="AccessDeniedException"))
+    trail = start_audit_trail(log)
+    trail.record(make_audit_block(1, keys=(OTHER_ACCOUNT_KEY_ARN, KEY_ARN), contexts=({}, {})))
+    trail.record(make_audit_block(2, keys=(OTHER_ACCOUNT_KEY_ARN,)))
+    trail.record(make_audit_block(3, keys=(OTHER_ACCOUNT_KEY_ARN,), code="AccessDeniedException"))
     trail.record(make_audit_block(4, keys=(), contexts=()))
     reader, numbers = read(log)
     assert numbers == [1, 2, 3, 4]
@@ -76,9 +76,12 @@ def test_a_use_concerns_the_caller_and_who_owns_a_key() -> None:
     )
 
 
-def test_each_account_gets_only_what_concerns_it() -> None:
+def test_each_account_gets_only_its_own_audit_records() -> None:
     """Neither callers nor keys of other uses in the same frame."""
-    first, second = make_audit_block(1), make_audit_block(2, keys=(THEIRS,), contexts=({"their": "context"},))
+    first, second = (
+        make_audit_block(1),
+        make_audit_block(2, keys=(OTHER_ACCOUNT_KEY_ARN,), contexts=({"their": "context"},)),
+    )
     use = AuditRecord(second.uses[0].id, 1, (1,), second.uses[0].contexts, "")
     stranger = (encode_audited_claims(replace(ROOT_CLAIMS, account=OTHER, context={"aws:sourceip": "192.0.2.9"})),)
     frame = RecordBlock(first.time, first.standings + stranger, first.keys + second.keys, (*first.uses, use))
@@ -96,7 +99,9 @@ def test_owners_of_keys_learn_no_names_of_others() -> None:
         (make_user_claims("ada"), "AIDAEXAMPLE"),
         (make_session_claims("admin", "eve"), "AROAEXAMPLE:eve"),
     ):
-        block = AccountHashChainTracker(2, {}).build_block(make_audit_block(1, keys=(THEIRS,), standing=caller))
+        block = AccountHashChainTracker(2, {}).build_block(
+            make_audit_block(1, keys=(OTHER_ACCOUNT_KEY_ARN,), standing=caller)
+        )
         assert isinstance(block, RecordsByAccountBlock)
         mine, theirs = (next(iter_entries(ID, ACCOUNT_RECORDS_CODEC.decode(one))) for one in block.accounts)
         assert mine.standing == decode_caller_claims(encode_audited_claims(caller))
@@ -105,7 +110,7 @@ def test_owners_of_keys_learn_no_names_of_others() -> None:
         assert {identity.arn, identity.user_name, identity.session_context} == {UNSET}
 
 
-def test_long_uses_are_split() -> None:
+def test_long_audit_records_are_split() -> None:
     """So that a reader can send them."""
     chains, text = AccountHashChainTracker(2, {}), "a" * 8000
     uses = tuple([AuditRecord(bytes(16), 0, (0,), ({"": text},), "") for _ in range(300)])
@@ -121,40 +126,40 @@ def test_long_uses_are_split() -> None:
     assert before.uses == len(uses)
 
 
-def test_old_forms_are_written_before_the_upgrade_is_finished() -> None:
+def test_old_formats_are_written_until_the_upgrade_is_finished() -> None:
     """The trail goes on in the new form, also while no coordinator has told the level yet."""
-    log, level = MemoryLog(), permitted(2)
-    trail = AuditTrail(log, SIGNING, level)
+    log, level = MemoryLog(), make_permitted_level(2)
+    trail = AuditTrail(log, SIGNING_KEY, level)
     trail.record(make_audit_block(1))
     assert read(log)[0].version == 1
     level.raise_to(3)
     trail.record(make_audit_block(2))
-    AuditTrail(log, SIGNING).record(make_audit_block(3))
+    AuditTrail(log, SIGNING_KEY).record(make_audit_block(3))
     reader, numbers = read(log)
     assert (sorted(log.files), numbers, reader.version) == ([1, 2, 3], [1, 2, 3], 2)
     assert (reader.accounts[ACCOUNT].uses, reader.since) == (3, 0)
 
 
-def test_a_trail_that_began_long_ago_says_since_when_accounts_are_apart() -> None:
+def test_an_old_audit_trail_reports_when_per_account_chains_started() -> None:
     """The module does not read all of it when the upgrade is finished."""
     log = MemoryLog()
     for number in (1, 2):
-        AuditTrail(log, SIGNING, permitted(2)).record(make_audit_block(number, time=number))
-    trail = started(log)
+        AuditTrail(log, SIGNING_KEY, make_permitted_level(2)).record(make_audit_block(number, time=number))
+    trail = start_audit_trail(log)
     assert (trail.get_account_chain_head(ACCOUNT), trail.separated_by_account_since) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
     trail.record(make_audit_block(3))
-    assert (started(log).separated_by_account_since, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
+    assert (start_audit_trail(log).separated_by_account_since, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
 
 
-def test_no_end_is_stated_before_the_upgrade_is_finished() -> None:
+def test_account_chain_heads_are_unavailable_until_the_upgrade_is_finished() -> None:
     with pytest.raises(NeedsHigherLevel):
-        AuditTrail(MemoryLog(), SIGNING, permitted(2)).get_account_chain_head(ACCOUNT)
+        AuditTrail(MemoryLog(), SIGNING_KEY, make_permitted_level(2)).get_account_chain_head(ACCOUNT)
 
 
-def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
+def test_a_long_account_list_is_not_repeated_in_every_audit_file() -> None:
     """The module reads back to the last one when it starts, and does not give away what it needs for that."""
     log = MemoryLog()
-    trail = started(log)
+    trail = start_audit_trail(log)
     for number in range(1000):
         trail.record(
             make_audit_block(number, keys=(), contexts=(), standing=replace(ROOT_CLAIMS, account=f"{number:012}"))
@@ -165,7 +170,7 @@ def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
     lists = [part for part in log.files if can_verify_file_on_its_own(log.read(part, 0, 4096))]
     assert lists == [1, 2]
     assert [trail.is_file_needed_for_restart(part) for part in (1, 2, 11)] == [False, True, True]
-    again = started(log)
+    again = start_audit_trail(log)
     assert again.get_account_chain_head(ACCOUNT) == trail.get_account_chain_head(ACCOUNT)
     assert [again.is_file_needed_for_restart(part) for part in (1, 2)] == [False, True]
     again.record(make_audit_block(1))
@@ -174,4 +179,4 @@ def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
     assert read(log, 5)[0].accounts[ACCOUNT] == again.get_account_chain_head(ACCOUNT)
     del log.files[12], log.files[6]
     with pytest.raises(OperatorError, match="audit file 6 cannot be read"):
-        started(log)
+        start_audit_trail(log)

@@ -18,7 +18,7 @@ from tests.simulators.audit_trails import (
 from tests.simulators.parties import FIXED_NOW_MS
 
 
-def entry(number: int, standing: CallerClaims, *keys: str, code: str = "") -> AuditEntry:
+def make_entry(number: int, standing: CallerClaims, *keys: str, code: str = "") -> AuditEntry:
     """Return an entry as a reader does."""
     block = make_audit_block(number, standing=standing, keys=keys, code=code)
     return AuditEntry(
@@ -27,11 +27,11 @@ def entry(number: int, standing: CallerClaims, *keys: str, code: str = "") -> Au
 
 
 ENTRIES = (
-    entry(1, make_user_claims("ada"), KEY_ARN),
-    entry(2, make_session_claims("app", "one"), KEY_ARN, OTHER_KEY_ARN),
-    entry(3, make_user_claims("ada"), code="AccessDeniedException"),
+    make_entry(1, make_user_claims("ada"), KEY_ARN),
+    make_entry(2, make_session_claims("app", "one"), KEY_ARN, OTHER_KEY_ARN),
+    make_entry(3, make_user_claims("ada"), code="AccessDeniedException"),
 )
-FOUND: Mapping[str, tuple[AuditFilter, list[int]]] = {
+FILTER_CASES: Mapping[str, tuple[AuditFilter, list[int]]] = {
     "an empty filter matches everything": (AuditFilter(), [1, 2, 3]),
     "a key by its ARN": (AuditFilter(key=KEY_ARN), [1, 2]),
     "a key by its id, whichever of several it is": (AuditFilter(key=OTHER_KEY_ARN.rpartition("/")[2]), [2]),
@@ -49,8 +49,8 @@ FOUND: Mapping[str, tuple[AuditFilter, list[int]]] = {
 }
 
 
-@pytest.mark.parametrize("sentence", FOUND)
+@pytest.mark.parametrize("sentence", FILTER_CASES)
 def test_filters_match(sentence: str) -> None:
     """For each criterion."""
-    sought, numbers = FOUND[sentence]
+    sought, numbers = FILTER_CASES[sentence]
     assert [one.number for one in ENTRIES if sought.matches(one)] == numbers

@@ -26,16 +26,16 @@ from tests.simulators.audit_trails import (
     make_session_claims,
     make_user_claims,
 )
-from tests.simulators.parties import module
+from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
 
-SIGNING = module("module-1").signing
+SIGNING_KEY = make_module_identity("module-1").signing
 
 
-def told(block: RecordBlock) -> dict[str, Any]:
+def render_audit_event(block: RecordBlock) -> dict[str, Any]:
     """Return the event of a block with one use, as it is printed."""
     log = MemoryLog()
-    AuditTrail(log, SIGNING).record(block)
+    AuditTrail(log, SIGNING_KEY).record(block)
     (entry,) = TrailReader().read(log.read(1))
     event: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(build_cloudtrail_event(entry)))
     return event
@@ -43,8 +43,8 @@ def told(block: RecordBlock) -> dict[str, Any]:
 
 def test_events_have_the_members_of_cloudtrail() -> None:
     """And none that the trail does not record."""
-    event = told(make_audit_block(7, contexts=({"app": "pay"},), code="DisabledException"))
-    assert event.pop("additionalEventData") == {"module": module("module-1").id.hex(), "number": 1}
+    event = render_audit_event(make_audit_block(7, contexts=({"app": "pay"},), code="DisabledException"))
+    assert event.pop("additionalEventData") == {"module": make_module_identity("module-1").id.hex(), "number": 1}
     assert event == {
         "eventVersion": "1.11",
         "userIdentity": {"type": "Root", "principalId": ACCOUNT, "arn": ROOT_CLAIMS.principal, "accountId": ACCOUNT},
@@ -68,7 +68,7 @@ def test_events_have_the_members_of_cloudtrail() -> None:
 
 def test_absent_members_are_omitted() -> None:
     """Such as the error of a successful request."""
-    event = told(make_audit_block(1, keys=(), contexts=()))
+    event = render_audit_event(make_audit_block(1, keys=(), contexts=()))
     assert event.keys().isdisjoint({"errorCode", "requestParameters", "resources"})
 
 
@@ -79,7 +79,7 @@ def test_changes_of_identities_are_events_of_their_service() -> None:
     """What became of them is where CloudTrail has no member for it."""
     concerned = {IDENTITY_STORE_RESOURCE: {"generation": "3"}, ROLE: {"change": "created"}}
     act = IdentityAuditEvent(bytes(16), msgspec.structs.replace(ROOT_CLAIMS, action="iam:CreateRole"), concerned)
-    event = told(build_identity_block([act], 1))
+    event = render_audit_event(build_identity_block([act], 1))
     assert (event["eventSource"], event["eventName"], event["eventType"]) == (
         "iam.amazonaws.com",
         "CreateRole",
@@ -90,18 +90,20 @@ def test_changes_of_identities_are_events_of_their_service() -> None:
     assert "requestParameters" not in event
 
 
-def test_who_has_no_arn_is_named_as_well_as_possible() -> None:
+def test_a_caller_without_an_arn_is_identified_as_well_as_possible() -> None:
     """Users of the host, and whoever showed a token of an identity provider."""
-    command = told(build_identity_block([build_host_event(bytes(16), "ada", "principal-put", ROOT_CLAIMS.audience)], 1))
+    command = render_audit_event(
+        build_identity_block([build_host_event(bytes(16), "ada", "principal-put", ROOT_CLAIMS.audience)], 1)
+    )
     assert command["userIdentity"] == {"type": "Unknown", "principalId": "host:ada", "userName": "ada"}
     assert (command["eventSource"], command["eventType"]) == ("keystead", "AwsServiceEvent")
     subject = "https://login.example|pod:a"
     standing = msgspec.structs.replace(ROOT_CLAIMS, principal=subject, action="sts:AssumeRoleWithWebIdentity")
-    person = told(build_identity_block([IdentityAuditEvent(bytes(16), standing)], 1))["userIdentity"]
+    person = render_audit_event(build_identity_block([IdentityAuditEvent(bytes(16), standing)], 1))["userIdentity"]
     assert person == {"type": "WebIdentityUser", "principalId": subject, "userName": "pod:a"}
 
 
-WHO: Mapping[str, tuple[CallerClaims, dict[str, Any]]] = {
+CALLER_IDENTITY_CASES: Mapping[str, tuple[CallerClaims, dict[str, Any]]] = {
     "a user has a name": (
         make_user_claims("path/ada"),
         {
@@ -134,16 +136,16 @@ WHO: Mapping[str, tuple[CallerClaims, dict[str, Any]]] = {
 }
 
 
-@pytest.mark.parametrize("sentence", WHO)
+@pytest.mark.parametrize("sentence", CALLER_IDENTITY_CASES)
 def test_events_identify_the_caller(sentence: str) -> None:
     """With CloudTrail's types of identities."""
-    standing, expected = WHO[sentence]
-    assert told(make_audit_block(1, standing=standing))["userIdentity"] == expected
+    standing, expected = CALLER_IDENTITY_CASES[sentence]
+    assert render_audit_event(make_audit_block(1, standing=standing))["userIdentity"] == expected
 
 
 def test_reencrypt_has_two_encryption_contexts() -> None:
     """Those of source and destination."""
-    event = told(make_audit_block(1, keys=(KEY_ARN, OTHER_KEY_ARN), contexts=({"a": "1"}, {"b": "2"})))
+    event = render_audit_event(make_audit_block(1, keys=(KEY_ARN, OTHER_KEY_ARN), contexts=({"a": "1"}, {"b": "2"})))
     assert [resource["ARN"] for resource in event["resources"]] == [KEY_ARN, OTHER_KEY_ARN]
     assert event["requestParameters"] == {
         "sourceEncryptionContext": {"a": "1"},
@@ -154,12 +156,12 @@ def test_reencrypt_has_two_encryption_contexts() -> None:
 def test_unusual_entries_can_be_converted() -> None:
     """Whatever a forged trail contains, its reader can see it."""
     strange = CallerClaims("nobody", "", "nowhere", "Nothing", ROOT_CLAIMS.audience, {})
-    event = told(make_audit_block(1, standing=strange, keys=("no key",)))
+    event = render_audit_event(make_audit_block(1, standing=strange, keys=("no key",)))
     assert event["resources"] == [{"accountId": "", "ARN": "no key", "type": "AWS::KMS::Key"}]
     assert "readOnly" not in event
 
 
-def test_an_operation_of_an_unknown_service_is_told_whole() -> None:
+def test_an_operation_of_an_unknown_service_keeps_its_full_name() -> None:
     """One proof for it would otherwise end every reading of the trail."""
-    event = told(make_audit_block(7, standing=msgspec.structs.replace(ROOT_CLAIMS, action="other:Thing")))
+    event = render_audit_event(make_audit_block(7, standing=msgspec.structs.replace(ROOT_CLAIMS, action="other:Thing")))
     assert (event["eventSource"], event["eventName"]) == ("kms.amazonaws.com", "other:Thing")

@@ -11,29 +11,29 @@ from keystead.identifiers import ModuleId
 from tests.simulators.audit_trails import ACCOUNT, KEY_ARN, OTHER_KEY_ARN, ROOT_CLAIMS
 
 SERVICE = "s3.eu-central-1.amazonaws.com"
-THROUGH_SERVICE = replace(ROOT_CLAIMS, context={VIA_SERVICE_CONDITION_KEY: SERVICE}, action="Decrypt")
+VIA_SERVICE_CLAIMS = replace(ROOT_CLAIMS, context={VIA_SERVICE_CONDITION_KEY: SERVICE}, action="Decrypt")
 
 
-def entry(time, standing=ROOT_CLAIMS, keys=(KEY_ARN,), contexts=({},), code=""):
+def make_entry(time, standing=ROOT_CLAIMS, keys=(KEY_ARN,), contexts=({},), code=""):
     """Return a use at this time."""
     return AuditEntry(1, time, ModuleId(bytes(16)), standing, keys, AuditRecord(bytes(16), 0, (0,), contexts, code))
 
 
-def test_changes_of_identities_are_no_uses_of_keys():
+def test_identity_changes_do_not_count_as_key_usage():
     """They are in trails, too."""
-    assert count_usage([entry(1, replace(ROOT_CLAIMS, action="iam:CreateUser"), keys=("register",))]) == {}
+    assert count_usage([make_entry(1, replace(ROOT_CLAIMS, action="iam:CreateUser"), keys=("register",))]) == {}
 
 
-def test_uses_are_counted_by_what_they_have_in_common():
+def test_key_usage_is_grouped_by_common_fields():
     """Those through a service apart from the caller's own, and each hour by itself."""
     found = count_usage(
         [
-            entry(5),
-            entry(HOUR_MS - 1, code="DisabledException"),
-            entry(HOUR_MS),
-            entry(6, THROUGH_SERVICE),
-            entry(7, keys=(KEY_ARN, OTHER_KEY_ARN)),
-            entry(8, keys=()),
+            make_entry(5),
+            make_entry(HOUR_MS - 1, code="DisabledException"),
+            make_entry(HOUR_MS),
+            make_entry(6, VIA_SERVICE_CLAIMS),
+            make_entry(7, keys=(KEY_ARN, OTHER_KEY_ARN)),
+            make_entry(8, keys=()),
         ]
     )
     assert {group: (counts.uses, counts.failed) for group, counts in found.items()} == {
@@ -49,6 +49,6 @@ def test_each_item_of_a_batch_is_a_use():
     """And fails by itself."""
     code = "AccessDeniedException (items 2, 3); InvalidCiphertextException (items 12)"
     found = count_usage(
-        [entry(1, replace(ROOT_CLAIMS, action=ENCRYPT_BATCH_OPERATION), contexts=({},) * 20, code=code)]
+        [make_entry(1, replace(ROOT_CLAIMS, action=ENCRYPT_BATCH_OPERATION), contexts=({},) * 20, code=code)]
     )
     assert [(counts.uses, counts.failed) for counts in found.values()] == [(20, 3)]

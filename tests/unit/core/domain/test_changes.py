@@ -42,90 +42,97 @@ from keystead.errors import SignatureError, StateMismatch
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
-from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
+from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
 
-ADA = person("ada")
+ADA = make_person("ada")
 NAMES = ("module-1", "module-2", "module-3")
 _numbers = count(1)
 
 
 @pytest.fixture(scope="module")
-def founded() -> Parties:
+def template_parties() -> Parties:
     """Create a domain with three modules and two domain keys, the older one retired, at version 3."""
     parties = Parties([ADA], NAMES, QuorumRules(make_quorum_rule(1, ADA)))
     change(parties, AddDomainKey())
     change(parties, AddDomainKey())
-    change(parties, RetireDomainKey(old_key(parties)))
+    change(parties, RetireDomainKey(get_oldest_domain_key_id(parties)))
     return parties
 
 
 @pytest.fixture
-def parties(founded: Parties) -> Parties:
+def parties(template_parties: Parties) -> Parties:
     """Return a fresh copy of the domain."""
-    return founded.copy()
+    return template_parties.copy()
 
 
 def change(parties: Parties, asked: DomainChange) -> None:
     """Install a change."""
-    parties.follow(parties.token(parties.request(asked), ADA))
+    parties.advance_to(parties.approve_and_issue_token(parties.make_change_request(asked), ADA))
 
 
-def old_key(parties: Parties) -> DomainKeyId:
+def get_oldest_domain_key_id(parties: Parties) -> DomainKeyId:
     """Return the id of the oldest domain key."""
     return DomainKeyId(parties.state.domain_keys[0].id)
 
 
-def fresh_key() -> bytes:
+def make_public_sealing_key() -> bytes:
     """Return a new public sealing key."""
     return RecipientKey.generate(SeededRandomness(next(_numbers), "fresh")).public_key
 
 
-def offer_of(parties: Parties, name: str, **changed: object) -> bytes:
+def make_proposed_sealing_key(parties: Parties, name: str, **changed: object) -> bytes:
     """Return a module's offer for the next change; ``changed`` replaces fields before it is signed."""
     fields: dict[str, object] = {
         "domain": parties.state.domain,
         "predecessor": parties.hash,
         "dropping": b"",
         "number": 1,
-        "sealing": fresh_key(),
+        "sealing": make_public_sealing_key(),
         "slot": RootSecretStorageKind.PKCS11,
-        "member": module(name).id,
-        "key": module(name).signing,
+        "member": make_module_identity(name).id,
+        "key": make_module_identity(name).signing,
     }
     return offer.PROPOSED_SEALING_KEY_CODEC.encode(offer.sign_proposed_sealing_key(**fields | changed))  # type: ignore[arg-type]
 
 
-def offers_of(parties: Parties, *names: str) -> tuple[bytes, ...]:
+def make_proposed_sealing_keys(parties: Parties, *names: str) -> tuple[bytes, ...]:
     """Return the modules' offers, sorted as in a request."""
-    dropping = old_key(parties)
-    return tuple(offer_of(parties, name, dropping=dropping) for name in sorted(names, key=lambda name: module(name).id))
+    dropping = get_oldest_domain_key_id(parties)
+    return tuple(
+        make_proposed_sealing_key(parties, name, dropping=dropping)
+        for name in sorted(names, key=lambda name: make_module_identity(name).id)
+    )
 
 
-def entries(parties: Parties, name: str) -> list[SealingKeyRecord]:
+def list_sealing_key_records(parties: Parties, name: str) -> list[SealingKeyRecord]:
     """Return a module's holder entries."""
-    return [one for one in parties.state.holders if one.module == module(name).id]
+    return [one for one in parties.state.holders if one.module == make_module_identity(name).id]
 
 
-def fates(parties: Parties, name: str) -> list[SealingKeyStatus]:
+def list_sealing_key_statuses(parties: Parties, name: str) -> list[SealingKeyStatus]:
     """Return the fates of a module's sealing keys."""
-    return [one.fate for one in entries(parties, name)]
+    return [one.fate for one in list_sealing_key_records(parties, name)]
 
 
-def recovery(name: str) -> Member:
+def make_recovery_member(name: str) -> Member:
     """Return a module as a recovery member."""
-    return msgspec.structs.replace(member(name), role=MemberRole.RECOVERY)
+    return msgspec.structs.replace(make_domain_member(name), role=MemberRole.RECOVERY)
 
 
-def in_order(*members: Member) -> tuple[Member, ...]:
+def sort_members(*members: Member) -> tuple[Member, ...]:
     """Return members sorted by id."""
     return tuple(sorted(members, key=lambda one: one.id))
 
 
-def half_parked(parties: Parties) -> DropDomainKey:
+def prepare_drop_with_parked_member(parties: Parties) -> DropDomainKey:
     """Remove one of three modules, and return a drop that parks one of the others."""
-    change(parties, RemoveMember(module(NAMES[2]).id))
-    return DropDomainKey(old_key(parties), offers_of(parties, NAMES[0]), (module(NAMES[1]).id,))
+    change(parties, RemoveMember(make_module_identity(NAMES[2]).id))
+    return DropDomainKey(
+        get_oldest_domain_key_id(parties),
+        make_proposed_sealing_keys(parties, NAMES[0]),
+        (make_module_identity(NAMES[1]).id,),
+    )
 
 
 def test_a_domain_key_can_be_retired_and_reinstated(parties: Parties) -> None:
@@ -134,16 +141,16 @@ def test_a_domain_key_can_be_retired_and_reinstated(parties: Parties) -> None:
     assert [entry.added_version for entry in parties.state.domain_keys] == [1, 2]
     with pytest.raises(StateMismatch, match="newest"):
         change(parties, RetireDomainKey(parties.state.newest_key_id))
-    change(parties, ReinstateDomainKey(old_key(parties)))
+    change(parties, ReinstateDomainKey(get_oldest_domain_key_id(parties)))
     assert [entry.status for entry in parties.state.domain_keys] == [DomainKeyStatus.ACTIVE, DomainKeyStatus.ACTIVE]
 
 
 def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -> None:
     """The old keys become renewed, and the token is sealed to the offered ones."""
-    dropped, version = old_key(parties), parties.state.version + 1
-    offers = offers_of(parties, *NAMES)
-    request = parties.request(DropDomainKey(dropped, offers, ()))
-    successor = parties.verify_successor(parties.token(request, ADA))
+    dropped, version = get_oldest_domain_key_id(parties), parties.state.version + 1
+    offers = make_proposed_sealing_keys(parties, *NAMES)
+    request = parties.make_change_request(DropDomainKey(dropped, offers, ()))
+    successor = parties.verify_successor(parties.approve_and_issue_token(request, ADA))
     state = successor.state
     assert [entry.id for entry in state.domain_keys] == [parties.state.newest_key_id]
     assert [(one.id, one.added_version, one.dropped_version) for one in state.dropped] == [(dropped, 1, version)]
@@ -159,70 +166,82 @@ def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -
 
 def test_a_former_member_does_not_hold_later_domain_keys(parties: Parties) -> None:
     """Shredding under a later domain key does not wait for it."""
-    change(parties, RemoveMember(module("module-3").id))
+    change(parties, RemoveMember(make_module_identity("module-3").id))
     change(parties, AddDomainKey())
     held = {one.module for one in parties.state.list_recipients_of_domain_key(parties.state.newest_key_id)}
-    assert held == {module(name).id for name in NAMES[:2]}
+    assert held == {make_module_identity(name).id for name in NAMES[:2]}
 
 
 def test_a_parked_member_leaves_with_an_outstanding_key(parties: Parties) -> None:
     """Members without an offer cannot block a drop."""
-    parked = module("module-2").id
-    request = parties.request(DropDomainKey(old_key(parties), offers_of(parties, "module-1", "module-3"), (parked,)))
-    state = parties.verify_successor(parties.token(request, ADA)).state
+    parked = make_module_identity("module-2").id
+    request = parties.make_change_request(
+        DropDomainKey(
+            get_oldest_domain_key_id(parties), make_proposed_sealing_keys(parties, "module-1", "module-3"), (parked,)
+        )
+    )
+    state = parties.verify_successor(parties.approve_and_issue_token(request, ADA)).state
     assert state.find_member(parked) is None
     assert [one.fate for one in state.holders if one.module == parked] == [SealingKeyStatus.OUTSTANDING]
 
 
-def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
+def test_a_recovery_member_need_not_propose_a_sealing_key(parties: Parties) -> None:
     """It stays, and holds its old key until it renews it and attests the destruction."""
-    dropped = old_key(parties)
-    change(parties, AddMember(recovery("module-4")))
-    request = parties.request(DropDomainKey(dropped, offers_of(parties, *NAMES), ()))
-    state = parties.verify_successor(parties.token(request, ADA)).state
+    dropped = get_oldest_domain_key_id(parties)
+    change(parties, AddMember(make_recovery_member("module-4")))
+    request = parties.make_change_request(DropDomainKey(dropped, make_proposed_sealing_keys(parties, *NAMES), ()))
+    state = parties.verify_successor(parties.approve_and_issue_token(request, ADA)).state
     held = [one for one in state.list_recipients_of_domain_key(dropped) if one.fate is not SealingKeyStatus.RENEWED]
-    assert [(one.module, one.fate) for one in held] == [(module("module-4").id, SealingKeyStatus.HOLDS)]
+    assert [(one.module, one.fate) for one in held] == [(make_module_identity("module-4").id, SealingKeyStatus.HOLDS)]
 
 
 def test_a_recovery_members_former_key_is_outstanding_until_it_attests(parties: Parties) -> None:
     """Its renewal does not prove the destruction of the old key."""
-    change(parties, AddMember(recovery("module-4")))
-    change(parties, RenewSealingKey(offer_of(parties, "module-4")))
-    assert fates(parties, "module-4") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.HOLDS]
+    change(parties, AddMember(make_recovery_member("module-4")))
+    change(parties, RenewSealingKey(make_proposed_sealing_key(parties, "module-4")))
+    assert list_sealing_key_statuses(parties, "module-4") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.HOLDS]
     attested = destruction.sign_destruction_attestation(
-        parties.state.domain, parties.state.version, module("module-4").signing
+        parties.state.domain, parties.state.version, make_module_identity("module-4").signing
     )
     change(parties, MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(attested)))
-    assert fates(parties, "module-4") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.HOLDS]
+    assert list_sealing_key_statuses(parties, "module-4") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.HOLDS]
 
 
 def test_a_member_that_leaves_right_after_a_renewal_may_have_the_former_key(parties: Parties) -> None:
     """Only a promise of the next version would prove that it installed the renewal."""
-    change(parties, RenewSealingKey(offer_of(parties, "module-2")))
-    assert fates(parties, "module-2") == [SealingKeyStatus.RENEWED, SealingKeyStatus.HOLDS]
-    change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.OUTSTANDING]
-    change(parties, RenewSealingKey(offer_of(parties, "module-3")))
+    change(parties, RenewSealingKey(make_proposed_sealing_key(parties, "module-2")))
+    assert list_sealing_key_statuses(parties, "module-2") == [SealingKeyStatus.RENEWED, SealingKeyStatus.HOLDS]
+    change(parties, RemoveMember(make_module_identity("module-2").id))
+    assert list_sealing_key_statuses(parties, "module-2") == [
+        SealingKeyStatus.OUTSTANDING,
+        SealingKeyStatus.OUTSTANDING,
+    ]
+    change(parties, RenewSealingKey(make_proposed_sealing_key(parties, "module-3")))
     change(parties, AddDomainKey())
-    change(parties, RemoveMember(module("module-3").id))
-    assert fates(parties, "module-3") == [SealingKeyStatus.RENEWED, SealingKeyStatus.OUTSTANDING]
-    change(parties, AddMember(recovery("module-4")))
-    change(parties, RenewSealingKey(offer_of(parties, "module-4")))
-    change(parties, RemoveMember(module("module-4").id))
-    assert fates(parties, "module-4") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.OUTSTANDING]
+    change(parties, RemoveMember(make_module_identity("module-3").id))
+    assert list_sealing_key_statuses(parties, "module-3") == [SealingKeyStatus.RENEWED, SealingKeyStatus.OUTSTANDING]
+    change(parties, AddMember(make_recovery_member("module-4")))
+    change(parties, RenewSealingKey(make_proposed_sealing_key(parties, "module-4")))
+    change(parties, RemoveMember(make_module_identity("module-4").id))
+    assert list_sealing_key_statuses(parties, "module-4") == [
+        SealingKeyStatus.OUTSTANDING,
+        SealingKeyStatus.OUTSTANDING,
+    ]
 
 
 def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     """A module that joins and leaves again must attest again."""
-    change(parties, RemoveMember(module("module-2").id))
+    change(parties, RemoveMember(make_module_identity("module-2").id))
     attested = destruction.sign_destruction_attestation(
-        parties.state.domain, parties.state.version, module("module-2").signing
+        parties.state.domain, parties.state.version, make_module_identity("module-2").signing
     )
     word = MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(attested))
     change(parties, word)
-    change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
-    change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.OUTSTANDING]
+    change(
+        parties, AddMember(msgspec.structs.replace(make_domain_member("module-2"), sealing=make_public_sealing_key()))
+    )
+    change(parties, RemoveMember(make_module_identity("module-2").id))
+    assert list_sealing_key_statuses(parties, "module-2") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.OUTSTANDING]
     with pytest.raises(StateMismatch, match="nothing to record"):
         change(parties, word)
 
@@ -230,9 +249,9 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
 def test_an_attestation_covers_only_the_modules_own_keys(parties: Parties) -> None:
     """Other former members must attest for themselves."""
     for name in NAMES[1:]:
-        change(parties, RemoveMember(module(name).id))
-    change(parties, _attested(parties, "module-2", parties.state.version))
-    assert (fates(parties, "module-2"), fates(parties, "module-3")) == (
+        change(parties, RemoveMember(make_module_identity(name).id))
+    change(parties, _make_destruction_change(parties, "module-2", parties.state.version))
+    assert (list_sealing_key_statuses(parties, "module-2"), list_sealing_key_statuses(parties, "module-3")) == (
         [SealingKeyStatus.DESTROYED],
         [SealingKeyStatus.OUTSTANDING],
     )
@@ -240,33 +259,37 @@ def test_an_attestation_covers_only_the_modules_own_keys(parties: Parties) -> No
 
 def test_a_module_rejoins_only_with_a_new_sealing_key(parties: Parties) -> None:
     """Backups may contain the old one."""
-    change(parties, RemoveMember(module("module-2").id))
+    change(parties, RemoveMember(make_module_identity("module-2").id))
     with pytest.raises(StateMismatch, match="already used"):
-        change(parties, AddMember(member("module-2")))
-    change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
+        change(parties, AddMember(make_domain_member("module-2")))
+    change(
+        parties, AddMember(msgspec.structs.replace(make_domain_member("module-2"), sealing=make_public_sealing_key()))
+    )
 
 
 def test_a_recovery_continues_with_the_named_members(parties: Parties) -> None:
     """The recovery member becomes active and must promise, and the keys of all others are outstanding."""
-    change(parties, AddMember(recovery("module-4")))
+    change(parties, AddMember(make_recovery_member("module-4")))
     before = parties.state
-    new = msgspec.structs.replace(member("module-5"), name="new")
-    request = parties.request(RecoverDomain(in_order(member("module-4"), new)))
-    successor = parties.verify_successor(parties.token(request, ADA, by="module-4"))
+    new = msgspec.structs.replace(make_domain_member("module-5"), name="new")
+    request = parties.make_change_request(RecoverDomain(sort_members(make_domain_member("module-4"), new)))
+    successor = parties.verify_successor(parties.approve_and_issue_token(request, ADA, by="module-4"))
     state = successor.state
-    assert get_members_needed_to_install_token(before, successor) == {module("module-4").id}
+    assert get_members_needed_to_install_token(before, successor) == {make_module_identity("module-4").id}
     assert {one.name for one in state.members} == {"module-4", "new"}
-    listed = {module("module-4").id, module("module-5").id}
+    listed = {make_module_identity("module-4").id, make_module_identity("module-5").id}
     assert {one.fate for one in state.holders if one.module not in listed} == {SealingKeyStatus.OUTSTANDING}
     assert {one.fate for one in state.holders if one.module in listed} == {SealingKeyStatus.HOLDS}
 
 
 def test_recovery_members_need_not_promise(parties: Parties) -> None:
     """Nobody waits for a member that is offline."""
-    change(parties, AddMember(recovery("module-4")))
+    change(parties, AddMember(make_recovery_member("module-4")))
     before = parties.state
-    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), ADA))
-    assert get_members_needed_to_install_token(before, successor) == {module(name).id for name in NAMES}
+    successor = parties.verify_successor(
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA)
+    )
+    assert get_members_needed_to_install_token(before, successor) == {make_module_identity(name).id for name in NAMES}
 
 
 def test_parameters_are_replaced(parties: Parties) -> None:
@@ -275,75 +298,106 @@ def test_parameters_are_replaced(parties: Parties) -> None:
     assert parties.state.parameters == DomainSettings(1_000)
 
 
-WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
+INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "retiring a key that is not there": ("no such", lambda _: RetireDomainKey(bytes(16))),
-    "retiring a key again": ("already has this status", lambda one: RetireDomainKey(old_key(one))),
+    "retiring a key again": ("already has this status", lambda one: RetireDomainKey(get_oldest_domain_key_id(one))),
     "reinstating a key that is active": (
         "already has this status",
         lambda one: ReinstateDomainKey(one.state.newest_key_id),
     ),
-    "dropping a key that is not there": ("no such", lambda one: DropDomainKey(bytes(16), offers_of(one, *NAMES), ())),
+    "dropping a key that is not there": (
+        "no such",
+        lambda one: DropDomainKey(bytes(16), make_proposed_sealing_keys(one, *NAMES), ()),
+    ),
     "dropping a key that is not retired": (
         "it is not retired",
-        lambda one: DropDomainKey(one.state.newest_key_id, offers_of(one, *NAMES), ()),
+        lambda one: DropDomainKey(one.state.newest_key_id, make_proposed_sealing_keys(one, *NAMES), ()),
     ),
     "a drop without a member's offer": (
         "must supply a new public key",
-        lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES[:2]), ()),
+        lambda one: DropDomainKey(get_oldest_domain_key_id(one), make_proposed_sealing_keys(one, *NAMES[:2]), ()),
     ),
     "a drop with offers out of order": (
         "must be sorted",
-        lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES)[::-1], ()),
+        lambda one: DropDomainKey(get_oldest_domain_key_id(one), make_proposed_sealing_keys(one, *NAMES)[::-1], ()),
     ),
     "a drop with two offers of one member": (
         "must be sorted",
-        lambda one: DropDomainKey(old_key(one), (*offers_of(one, *NAMES), *offers_of(one, NAMES[0])), ()),
+        lambda one: DropDomainKey(
+            get_oldest_domain_key_id(one),
+            (*make_proposed_sealing_keys(one, *NAMES), *make_proposed_sealing_keys(one, NAMES[0])),
+            (),
+        ),
     ),
     "a drop with an offer of who is parked": (
         "not (from )?a member",
-        lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES), (module(NAMES[0]).id,)),
+        lambda one: DropDomainKey(
+            get_oldest_domain_key_id(one), make_proposed_sealing_keys(one, *NAMES), (make_module_identity(NAMES[0]).id,)
+        ),
     ),
     "parking who is no member": (
         "not (from )?a member",
-        lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES), (module("module-4").id,)),
+        lambda one: DropDomainKey(
+            get_oldest_domain_key_id(one),
+            make_proposed_sealing_keys(one, *NAMES),
+            (make_module_identity("module-4").id,),
+        ),
     ),
     "parking one twice": (
         "without duplicates",
-        lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES[1:]), (module(NAMES[0]).id,) * 2),
+        lambda one: DropDomainKey(
+            get_oldest_domain_key_id(one),
+            make_proposed_sealing_keys(one, *NAMES[1:]),
+            (make_module_identity(NAMES[0]).id,) * 2,
+        ),
     ),
     "parking most": (
         "majority",
         lambda one: DropDomainKey(
-            old_key(one), offers_of(one, NAMES[0]), tuple(sorted(module(name).id for name in NAMES[1:]))
+            get_oldest_domain_key_id(one),
+            make_proposed_sealing_keys(one, NAMES[0]),
+            tuple(sorted(make_module_identity(name).id for name in NAMES[1:])),
         ),
     ),
-    "parking half": ("majority", half_parked),
+    "parking half": ("majority", prepare_drop_with_parked_member),
     "an offer for another predecessor": (
         "domain version",
-        lambda one: RenewSealingKey(offer_of(one, NAMES[0], predecessor=bytes(32))),
+        lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], predecessor=bytes(32))),
     ),
     "an offer for another domain": (
         "domain version",
-        lambda one: RenewSealingKey(offer_of(one, NAMES[0], domain=bytes(32))),
+        lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], domain=bytes(32))),
     ),
     "an offer for the drop of a key": (
         "different change request or domain version",
-        lambda one: RenewSealingKey(offer_of(one, NAMES[0], dropping=old_key(one))),
+        lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], dropping=get_oldest_domain_key_id(one))),
     ),
     "an offer for another drop": (
         "different change request or domain version",
         lambda one: DropDomainKey(
-            old_key(one), (*offers_of(one, *NAMES)[:2], offer_of(one, NAMES[2], dropping=bytes(16))), ()
+            get_oldest_domain_key_id(one),
+            (
+                *make_proposed_sealing_keys(one, *NAMES)[:2],
+                make_proposed_sealing_key(one, NAMES[2], dropping=bytes(16)),
+            ),
+            (),
         ),
     ),
-    "an offer of who is no member": ("not (from )?a member", lambda one: RenewSealingKey(offer_of(one, "module-4"))),
+    "an offer of who is no member": (
+        "not (from )?a member",
+        lambda one: RenewSealingKey(make_proposed_sealing_key(one, "module-4")),
+    ),
     "an offer of the key that is there": (
         "already used",
-        lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[0]).sealing)),
+        lambda one: RenewSealingKey(
+            make_proposed_sealing_key(one, NAMES[0], sealing=make_domain_member(NAMES[0]).sealing)
+        ),
     ),
     "an offer of another member's key": (
         "already used",
-        lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
+        lambda one: RenewSealingKey(
+            make_proposed_sealing_key(one, NAMES[0], sealing=make_domain_member(NAMES[1]).sealing)
+        ),
     ),
     "abandoning as a token": ("does not change the domain", lambda _: AbandonPendingDomainToken(bytes(32), ())),
     "discarding as a token": (
@@ -355,34 +409,41 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "a recovery with the members that are there": ("differ from", lambda one: RecoverDomain(one.state.members)),
     "a recovery with members out of order": (
         "must be sorted",
-        lambda _: RecoverDomain(in_order(member(NAMES[0]), member(NAMES[1]))[::-1]),
+        lambda _: RecoverDomain(sort_members(make_domain_member(NAMES[0]), make_domain_member(NAMES[1]))[::-1]),
     ),
     "a recovery without anybody who has the keys": (
         "would remain active",
-        lambda _: RecoverDomain((member("module-4"),)),
+        lambda _: RecoverDomain((make_domain_member("module-4"),)),
     ),
     "a recovery after which only a newcomer is active": (
         "would remain active",
-        lambda _: RecoverDomain(in_order(recovery(NAMES[0]), member("module-4"))),
+        lambda _: RecoverDomain(sort_members(make_recovery_member(NAMES[0]), make_domain_member("module-4"))),
     ),
     "a recovery that changes a sealing key": (
         "cannot change the sealing key",
-        lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), sealing=member("module-4").sealing),)),
+        lambda _: RecoverDomain(
+            (msgspec.structs.replace(make_domain_member(NAMES[0]), sealing=make_domain_member("module-4").sealing),)
+        ),
     ),
     "a recovery that changes a slot": (
         "cannot change the sealing key",
-        lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), slot=RootSecretStorageKind.MEMORY),)),
+        lambda _: RecoverDomain(
+            (msgspec.structs.replace(make_domain_member(NAMES[0]), slot=RootSecretStorageKind.MEMORY),)
+        ),
     ),
     "an attestation of nothing outstanding": (
         "nothing to record",
-        lambda one: _attested(one, "module-1"),
+        lambda one: _make_destruction_change(one, "module-1"),
     ),
-    "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),
+    "an attestation of a version to come": (
+        "future version",
+        lambda one: _make_destruction_change(one, "module-1", 99),
+    ),
     "an attestation for another domain": (
         "another domain",
         lambda _: MarkSealingKeysDestroyed(
             destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(
-                destruction.sign_destruction_attestation(bytes(32), 1, module("module-1").signing)
+                destruction.sign_destruction_attestation(bytes(32), 1, make_module_identity("module-1").signing)
             )
         ),
     ),
@@ -390,48 +451,54 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
 }
 
 
-def _attested(parties: Parties, name: str, version: int = 1) -> MarkSealingKeysDestroyed:
-    word = destruction.sign_destruction_attestation(parties.state.domain, version, module(name).signing)
+def _make_destruction_change(parties: Parties, name: str, version: int = 1) -> MarkSealingKeysDestroyed:
+    word = destruction.sign_destruction_attestation(parties.state.domain, version, make_module_identity(name).signing)
     return MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(word))
 
 
-@pytest.mark.parametrize("name", WRONG)
+@pytest.mark.parametrize("name", INVALID_CHANGES)
 def test_an_invalid_change_is_refused(parties: Parties, name: str) -> None:
     """Each one raises StateMismatch although a quorum signed it."""
-    why, asked = WRONG[name]
+    why, asked = INVALID_CHANGES[name]
     with pytest.raises(StateMismatch, match=why):
-        parties.token(parties.request(asked(parties)), ADA)
+        parties.approve_and_issue_token(parties.make_change_request(asked(parties)), ADA)
 
 
 def test_a_new_domain_key_needs_a_commitment(parties: Parties) -> None:
     """A token without the requested key is invalid."""
     with pytest.raises(StateMismatch, match="is missing"):
-        apply_change(parties.state, change_request.CODEC.decode(parties.request(AddDomainKey())), {})
+        apply_change(parties.state, change_request.CODEC.decode(parties.make_change_request(AddDomainKey())), {})
 
 
-def test_offers_and_attestations_need_the_modules_own_signature(parties: Parties) -> None:
+def test_proposed_sealing_keys_and_attestations_need_the_modules_own_signature(parties: Parties) -> None:
     """Another module's signature is refused."""
-    forged = offer_of(parties, "module-1", key=module("module-2").signing)
+    forged = make_proposed_sealing_key(parties, "module-1", key=make_module_identity("module-2").signing)
     with pytest.raises(SignatureError):
-        parties.token(parties.request(RenewSealingKey(forged)), ADA)
-    word = destruction.sign_destruction_attestation(parties.state.domain, 1, module("module-2").signing)
-    public = module("module-1").signing.public_key
+        parties.approve_and_issue_token(parties.make_change_request(RenewSealingKey(forged)), ADA)
+    word = destruction.sign_destruction_attestation(parties.state.domain, 1, make_module_identity("module-2").signing)
+    public = make_module_identity("module-1").signing.public_key
     lie = msgspec.structs.replace(word, ed25519=public.ed25519, mldsa65=public.mldsa65)
     with pytest.raises(SignatureError):
-        parties.token(
-            parties.request(MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(lie))), ADA
+        parties.approve_and_issue_token(
+            parties.make_change_request(
+                MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(lie))
+            ),
+            ADA,
         )
 
 
-def test_holders_name_sealing_keys_by_digest(parties: Parties) -> None:
+def test_sealing_key_records_identify_keys_by_digest(parties: Parties) -> None:
     """Each entry has the key's SHA-256 and its slot."""
-    (entry,) = entries(parties, "module-1")
+    (entry,) = list_sealing_key_records(parties, "module-1")
     assert entry == SealingKeyRecord(
-        module("module-1").id, sha256(member("module-1").sealing), RootSecretStorageKind.FILE, 0
+        make_module_identity("module-1").id,
+        sha256(make_domain_member("module-1").sealing),
+        RootSecretStorageKind.FILE,
+        0,
     )
 
 
-def in_devices(parties: Parties) -> None:
+def move_domain_keys_to_devices(parties: Parties) -> None:
     """Let all members have their domain keys in devices."""
     members = tuple(
         msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11)
@@ -440,9 +507,9 @@ def in_devices(parties: Parties) -> None:
     parties.state = msgspec.structs.replace(parties.state, members=members)
 
 
-def applied(parties: Parties, asked: DomainChange) -> None:
+def apply_change_to_state(parties: Parties, asked: DomainChange) -> None:
     """Apply a change to the state alone."""
-    request = change_request.CODEC.decode(parties.request(asked))
+    request = change_request.CODEC.decode(parties.make_change_request(asked))
     commitment = {derive_domain_key_id(request): bytes(32)}
     parties.state = apply_change(parties.state, request, commitment)
 
@@ -450,50 +517,52 @@ def applied(parties: Parties, asked: DomainChange) -> None:
 def test_the_last_device_with_customers_keys_stays_until_a_rotation(parties: Parties) -> None:
     """A module that joined later may lack keys. It has all of them once the older domain keys are retired."""
     newcomer = msgspec.structs.replace(
-        member("module-4"),
-        sealing=member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
+        make_domain_member("module-4"),
+        sealing=make_domain_member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
         slot=RootSecretStorageKind.PKCS11,
     )
-    in_devices(parties)
-    applied(parties, AddMember(newcomer))
+    move_domain_keys_to_devices(parties)
+    apply_change_to_state(parties, AddMember(newcomer))
     for name in NAMES[:2]:
-        applied(parties, RemoveMember(module(name).id))
-    last = module(NAMES[2]).id
+        apply_change_to_state(parties, RemoveMember(make_module_identity(name).id))
+    last = make_module_identity(NAMES[2]).id
     with pytest.raises(StateMismatch, match="rotate the domain key first"):
-        applied(parties, RemoveMember(last))
+        apply_change_to_state(parties, RemoveMember(last))
     older = parties.state.newest_key_id
-    applied(parties, AddDomainKey())
+    apply_change_to_state(parties, AddDomainKey())
     with pytest.raises(StateMismatch, match="rotate the domain key first"):
-        applied(parties, RemoveMember(last))
-    applied(parties, RetireDomainKey(older))
-    applied(parties, RemoveMember(last))
+        apply_change_to_state(parties, RemoveMember(last))
+    apply_change_to_state(parties, RetireDomainKey(older))
+    apply_change_to_state(parties, RemoveMember(last))
     assert [one.name for one in parties.state.members] == ["module-4"]
 
 
 def test_a_lost_device_can_always_be_removed(parties: Parties) -> None:
     """Its keys are gone anyhow. Whoever signs is told if no other device has customers' keys."""
-    in_devices(parties)
+    move_domain_keys_to_devices(parties)
     inside = msgspec.structs.replace(
-        member("module-4"),
-        sealing=member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
+        make_domain_member("module-4"),
+        sealing=make_domain_member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
         slot=RootSecretStorageKind.PKCS11,
     )
-    applied(parties, AddMember(inside))
+    apply_change_to_state(parties, AddMember(inside))
     warned = []
     for name in NAMES:
-        removal = RemoveMember(module(name).id, lost=True)
-        preview = preview_change(parties.state, change_request.CODEC.decode(parties.request(removal)))
+        removal = RemoveMember(make_module_identity(name).id, lost=True)
+        preview = preview_change(parties.state, change_request.CODEC.decode(parties.make_change_request(removal)))
         warned.append(any("lost permanently: customers' keys" in warning for warning in preview.warnings))
-        applied(parties, removal)
+        apply_change_to_state(parties, removal)
     assert warned == [False, False, True]
     assert len(parties.state.members) == 1
 
 
 def test_a_member_that_renewed_its_sealing_key_joined_before(parties: Parties) -> None:
     """And one that came back joined when it did."""
-    first = module(NAMES[0]).id
-    applied(parties, RenewSealingKey(offer_of(parties, NAMES[0])))
+    first = make_module_identity(NAMES[0]).id
+    apply_change_to_state(parties, RenewSealingKey(make_proposed_sealing_key(parties, NAMES[0])))
     assert destruction.get_domain_version_when_joined(parties.state.holders, first) == 0
-    applied(parties, RemoveMember(first))
-    applied(parties, AddMember(msgspec.structs.replace(member(NAMES[0]), sealing=fresh_key())))
+    apply_change_to_state(parties, RemoveMember(first))
+    apply_change_to_state(
+        parties, AddMember(msgspec.structs.replace(make_domain_member(NAMES[0]), sealing=make_public_sealing_key()))
+    )
     assert destruction.get_domain_version_when_joined(parties.state.holders, first) == parties.state.version

@@ -11,9 +11,9 @@ from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.errors import FormatError, Refusal, SignatureError, UnsatisfiableRule
 from keystead.primitives.digest import sha256
-from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, member, person
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_domain_member, make_person, make_quorum_rule
 
-ADA, BEN, FRONT_END = person("ada"), person("ben"), person("front-end", Permission.SERVE)
+ADA, BEN, FRONT_END = make_person("ada"), make_person("ben"), make_person("front-end", Permission.SERVE)
 PARTIES = Parties([ADA, BEN, FRONT_END], ["module-1", "module-2"], QuorumRules(make_quorum_rule(2, ADA, BEN)))
 DOCUMENT = genesis.GENESIS_DOCUMENT_CODEC.decode(PARTIES.genesis)
 
@@ -28,7 +28,7 @@ def test_the_hash_of_the_body_is_the_id_of_the_domain() -> None:
 
 
 REPLACE = msgspec.structs.replace
-WRONG: dict[str, tuple[type[Refusal], Callable[[GenesisDocument], GenesisDocument]]] = {
+INVALID_GENESIS_CASES: dict[str, tuple[type[Refusal], Callable[[GenesisDocument], GenesisDocument]]] = {
     "an operator did not sign": (SignatureError, lambda one: REPLACE(one, operators=one.operators[1:])),
     "a member did not sign": (SignatureError, lambda one: REPLACE(one, members=one.members[1:])),
     "nobody signed": (SignatureError, lambda one: REPLACE(one, operators=(), members=())),
@@ -44,20 +44,23 @@ WRONG: dict[str, tuple[type[Refusal], Callable[[GenesisDocument], GenesisDocumen
         SignatureError,
         lambda one: REPLACE(one, members=(REPLACE(one.members[0], signature=one.members[1].signature), one.members[1])),
     ),
-    "another body": (SignatureError, lambda one: REPLACE(one, body=_changed(one.body, created=FIXED_NOW_MS + 1))),
+    "another body": (
+        SignatureError,
+        lambda one: REPLACE(one, body=_replace_body_fields(one.body, created=FIXED_NOW_MS + 1)),
+    ),
     "members out of order": (
         FormatError,
-        lambda one: REPLACE(one, body=_changed(one.body, members=PARTIES.state.members[::-1])),
+        lambda one: REPLACE(one, body=_replace_body_fields(one.body, members=PARTIES.state.members[::-1])),
     ),
     "an operator listed twice": (
         FormatError,
-        lambda one: REPLACE(one, body=_changed(one.body, operators=PARTIES.state.operators * 2)),
+        lambda one: REPLACE(one, body=_replace_body_fields(one.body, operators=PARTIES.state.operators * 2)),
     ),
     "two members with one sealing key": (
         FormatError,
         lambda one: REPLACE(
             one,
-            body=_changed(
+            body=_replace_body_fields(
                 one.body, members=tuple(REPLACE(each, sealing=bytes(1216)) for each in PARTIES.state.members)
             ),
         ),
@@ -66,32 +69,34 @@ WRONG: dict[str, tuple[type[Refusal], Callable[[GenesisDocument], GenesisDocumen
         FormatError,
         lambda one: REPLACE(
             one,
-            body=_changed(
+            body=_replace_body_fields(
                 one.body, members=tuple(REPLACE(each, role=MemberRole.RECOVERY) for each in PARTIES.state.members)
             ),
         ),
     ),
-    "no member": (FormatError, lambda one: REPLACE(one, body=_changed(one.body, members=()))),
+    "no member": (FormatError, lambda one: REPLACE(one, body=_replace_body_fields(one.body, members=()))),
     "rules that nobody can keep": (
         UnsatisfiableRule,
-        lambda one: REPLACE(one, body=_changed(one.body, rules=QuorumRules(make_quorum_rule(3, ADA, BEN)))),
+        lambda one: REPLACE(one, body=_replace_body_fields(one.body, rules=QuorumRules(make_quorum_rule(3, ADA, BEN)))),
     ),
     "rules that name who may not govern": (
         UnsatisfiableRule,
-        lambda one: REPLACE(one, body=_changed(one.body, rules=QuorumRules(make_quorum_rule(1, FRONT_END)))),
+        lambda one: REPLACE(
+            one, body=_replace_body_fields(one.body, rules=QuorumRules(make_quorum_rule(1, FRONT_END)))
+        ),
     ),
     "no body": (FormatError, lambda one: REPLACE(one, body=b"")),
 }
 
 
-def _changed(body: bytes, **changed: object) -> bytes:
+def _replace_body_fields(body: bytes, **changed: object) -> bytes:
     return genesis.BODY_CODEC.encode(REPLACE(genesis.BODY_CODEC.decode(body), **changed))
 
 
-@pytest.mark.parametrize("name", WRONG)
+@pytest.mark.parametrize("name", INVALID_GENESIS_CASES)
 def test_an_invalid_genesis_is_refused(name: str) -> None:
     """Each missing signature and each invalid body raises its own error."""
-    error, change = WRONG[name]
+    error, change = INVALID_GENESIS_CASES[name]
     with pytest.raises(error):
         genesis.verify_genesis(genesis.GENESIS_DOCUMENT_CODEC.encode(change(DOCUMENT)))
 
@@ -102,7 +107,7 @@ def test_an_invalid_body_cannot_be_created() -> None:
         genesis.encode_body(
             nonce=bytes(32),
             created=FIXED_NOW_MS,
-            members=[member("module-1")],
+            members=[make_domain_member("module-1")],
             operators=[ADA.operator],
             rules=QuorumRules(make_quorum_rule(1, BEN)),
         )

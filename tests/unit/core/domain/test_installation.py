@@ -18,34 +18,44 @@ from keystead.core.protocols.module_session.messages import AdoptGenesis, Ingest
 from keystead.errors import NotPinned, PromiseMissing, WrongVersion
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
-from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
+from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 
-ADA = person("ada")
+ADA = make_person("ada")
 MODULES = ["module-1", "module-2"]
-INSTALLED = 41
+INSTALLED_VERSION = 41
 """The version that is installed in these tests."""
 
 
-def hashed(version: int, branch: int = 0) -> bytes:
+def make_token_hash(version: int, branch: int = 0) -> bytes:
     """Return the token hash of a version, on one branch."""
     return version.to_bytes(31, "big") + bytes([branch])
 
 
-@pytest.mark.parametrize("requested", [INSTALLED - 1, INSTALLED, INSTALLED + 1, INSTALLED + 2])
+@pytest.mark.parametrize(
+    "requested", [INSTALLED_VERSION - 1, INSTALLED_VERSION, INSTALLED_VERSION + 1, INSTALLED_VERSION + 2]
+)
 def test_only_newer_versions_are_accepted(requested: int) -> None:
     """The next version and greater ones are accepted, the installed version and lower ones are not."""
-    installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
+    installed = DomainVersionReference(INSTALLED_VERSION, make_token_hash(INSTALLED_VERSION))
     decision = decide_whether_to_accept_domain_token(
-        DomainVersionReference(requested, hashed(requested, 1)), hashed(INSTALLED), installed, None, (installed,)
+        DomainVersionReference(requested, make_token_hash(requested, 1)),
+        make_token_hash(INSTALLED_VERSION),
+        installed,
+        None,
+        (installed,),
     )
-    assert decision is (SubmissionDecision.ACCEPTED if requested > INSTALLED else SubmissionDecision.NOT_GREATER)
+    assert decision is (
+        SubmissionDecision.ACCEPTED if requested > INSTALLED_VERSION else SubmissionDecision.NOT_GREATER
+    )
 
 
 def test_the_installed_token_is_not_installed_again() -> None:
     """If the submitter missed the answer and repeats the request, nothing needs to be done."""
-    installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
+    installed = DomainVersionReference(INSTALLED_VERSION, make_token_hash(INSTALLED_VERSION))
     assert (
-        decide_whether_to_accept_domain_token(installed, hashed(INSTALLED - 1), installed, None, (installed,))
+        decide_whether_to_accept_domain_token(
+            installed, make_token_hash(INSTALLED_VERSION - 1), installed, None, (installed,)
+        )
         is SubmissionDecision.ALREADY_ACCEPTED
     )
 
@@ -53,10 +63,10 @@ def test_the_installed_token_is_not_installed_again() -> None:
 def test_a_module_creates_the_next_version() -> None:
     """The new token has the version after the module's own."""
     parties = Parties([ADA], MODULES, QuorumRules(make_quorum_rule(1, ADA)))
-    parties.state = msgspec.structs.replace(parties.state, version=INSTALLED)
-    token = parties.token(parties.request(AddDomainKey()), ADA)
-    assert parties.verify_successor(token).state.version == INSTALLED + 1
-    parties.state = msgspec.structs.replace(parties.state, version=INSTALLED + 1)
+    parties.state = msgspec.structs.replace(parties.state, version=INSTALLED_VERSION)
+    token = parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA)
+    assert parties.verify_successor(token).state.version == INSTALLED_VERSION + 1
+    parties.state = msgspec.structs.replace(parties.state, version=INSTALLED_VERSION + 1)
     with pytest.raises(WrongVersion):
         parties.verify_successor(token)
 
@@ -64,15 +74,15 @@ def test_a_module_creates_the_next_version() -> None:
 def test_no_other_token_is_accepted_during_an_installation() -> None:
     """The same token is accepted again; any other must wait."""
     installed, under_way = (
-        DomainVersionReference(INSTALLED, hashed(INSTALLED)),
-        DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1)),
+        DomainVersionReference(INSTALLED_VERSION, make_token_hash(INSTALLED_VERSION)),
+        DomainVersionReference(INSTALLED_VERSION + 1, make_token_hash(INSTALLED_VERSION + 1)),
     )
     assert (
         decide_whether_to_accept_domain_token(under_way, installed.hash, installed, under_way, (installed,))
         is SubmissionDecision.ALREADY_ACCEPTED
     )
-    for version in (INSTALLED + 1, INSTALLED + 2):
-        rival = DomainVersionReference(version, hashed(version, 1))
+    for version in (INSTALLED_VERSION + 1, INSTALLED_VERSION + 2):
+        rival = DomainVersionReference(version, make_token_hash(version, 1))
         assert (
             decide_whether_to_accept_domain_token(rival, installed.hash, installed, under_way, (installed,))
             is SubmissionDecision.IN_FLIGHT
@@ -81,10 +91,12 @@ def test_no_other_token_is_accepted_during_an_installation() -> None:
 
 def test_a_token_must_name_the_installed_one_as_its_predecessor() -> None:
     """A greater version is not enough."""
-    installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
-    requested = DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1, 1))
+    installed = DomainVersionReference(INSTALLED_VERSION, make_token_hash(INSTALLED_VERSION))
+    requested = DomainVersionReference(INSTALLED_VERSION + 1, make_token_hash(INSTALLED_VERSION + 1, 1))
     assert (
-        decide_whether_to_accept_domain_token(requested, hashed(INSTALLED, 1), installed, None, (installed,))
+        decide_whether_to_accept_domain_token(
+            requested, make_token_hash(INSTALLED_VERSION, 1), installed, None, (installed,)
+        )
         is SubmissionDecision.NO_DESCENDANT
     )
 
@@ -97,16 +109,16 @@ Requests = st.lists(
 @given(Requests)
 def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]]) -> None:
     """This holds for every sequence of tokens and completed installations."""
-    installed, under_way = DomainVersionReference(0, hashed(0)), None
-    sent = {0: hashed(0)}
+    installed, under_way = DomainVersionReference(0, make_token_hash(0)), None
+    sent = {0: make_token_hash(0)}
     for version, branch, predecessor, its_branch, completes in requests:
-        requested = DomainVersionReference(version, hashed(version, branch))
+        requested = DomainVersionReference(version, make_token_hash(version, branch))
         decision = decide_whether_to_accept_domain_token(
-            requested, hashed(predecessor, its_branch), installed, under_way, (installed,)
+            requested, make_token_hash(predecessor, its_branch), installed, under_way, (installed,)
         )
         if decision is SubmissionDecision.ACCEPTED:
             assert version > max(sent)
-            assert hashed(predecessor, its_branch) == installed.hash
+            assert make_token_hash(predecessor, its_branch) == installed.hash
             sent[version] = requested.hash
             under_way = requested
         if completes and under_way is not None:
@@ -118,11 +130,11 @@ def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]])
 def test_a_version_that_a_module_reports_is_never_replaced(requested: int, installed: int, reported: int) -> None:
     """The coordinator's own memory does not matter."""
     decision = decide_whether_to_accept_domain_token(
-        DomainVersionReference(requested, hashed(requested, 1)),
-        hashed(installed),
-        DomainVersionReference(installed, hashed(installed)),
+        DomainVersionReference(requested, make_token_hash(requested, 1)),
+        make_token_hash(installed),
+        DomainVersionReference(installed, make_token_hash(installed)),
         None,
-        (DomainVersionReference(reported, hashed(reported)),),
+        (DomainVersionReference(reported, make_token_hash(reported)),),
     )
     assert (decision is SubmissionDecision.ACCEPTED) == (requested > max(installed, reported))
 
@@ -130,21 +142,21 @@ def test_a_version_that_a_module_reports_is_never_replaced(requested: int, insta
 def test_a_restored_coordinator_accepts_a_token_that_a_module_reports() -> None:
     """It refuses any other token of that version."""
     installed, ahead = (
-        DomainVersionReference(INSTALLED, hashed(INSTALLED)),
-        DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1)),
+        DomainVersionReference(INSTALLED_VERSION, make_token_hash(INSTALLED_VERSION)),
+        DomainVersionReference(INSTALLED_VERSION + 1, make_token_hash(INSTALLED_VERSION + 1)),
     )
     assert (
         decide_whether_to_accept_domain_token(ahead, installed.hash, installed, None, (installed, ahead))
         is SubmissionDecision.ACCEPTED
     )
-    rival = DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1, 1))
+    rival = DomainVersionReference(INSTALLED_VERSION + 1, make_token_hash(INSTALLED_VERSION + 1, 1))
     assert (
         decide_whether_to_accept_domain_token(rival, installed.hash, installed, None, (installed, ahead))
         is SubmissionDecision.NOT_GREATER
     )
 
 
-def at(version: int, token_hash: bytes) -> DomainVersionReference:
+def make_position(version: int, token_hash: bytes) -> DomainVersionReference:
     """Return a position."""
     return DomainVersionReference(version, token_hash)
 
@@ -155,7 +167,7 @@ def parties() -> Parties:
     return Parties([ADA], MODULES, QuorumRules(make_quorum_rule(1, ADA)))
 
 
-def ledger_of(parties: Parties) -> DomainTokenChain:
+def make_ledger(parties: Parties) -> DomainTokenChain:
     """Return a ledger for this domain."""
     return DomainTokenChain(parties.genesis, parties.state.domain_id)
 
@@ -168,27 +180,27 @@ def test_a_ledger_accepts_only_the_pinned_genesis(parties: Parties) -> None:
 
 def test_a_new_module_gets_the_genesis(parties: Parties) -> None:
     """It need not be a member yet."""
-    ledger = ledger_of(parties)
-    assert ledger.choose_next_message(module("module-1").id, None) == AdoptGenesis(parties.genesis)
+    ledger = make_ledger(parties)
+    assert ledger.choose_next_message(make_module_identity("module-1").id, None) == AdoptGenesis(parties.genesis)
     assert ledger.choose_next_message(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
 
 
 def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties) -> None:
     """It is asked for its promise, waits for the others, and gets the token with all promises."""
-    ledger = ledger_of(parties)
-    one, other = (module(name).id for name in MODULES)
-    origin = at(0, parties.hash)
+    ledger = make_ledger(parties)
+    one, other = (make_module_identity(name).id for name in MODULES)
+    origin = make_position(0, parties.hash)
     assert ledger.choose_next_message(one, origin) is None
-    entry = ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None)
+    entry = ledger.verify(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None)
     ledger.append(entry)
     token = entry.successor.encoded
     assert (
         ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == PromiseSuccessor(token)
     )
-    entry.promises[one] = parties.promised("module-1", entry.position.hash)
+    entry.promises[one] = parties.make_install_promise("module-1", entry.position.hash)
     assert ledger.choose_next_message(one, origin) is None
     assert entry.detect_stage_completion() is None
-    entry.promises[other] = parties.promised("module-2", entry.position.hash)
+    entry.promises[other] = parties.make_install_promise("module-2", entry.position.hash)
     assert entry.detect_stage_completion() is TokenInstallationEvent.PROMISED_BY_ALL
     assert ledger.choose_next_message(one, origin) is None
     entry.stage = TokenInstallationStage.SPREADING
@@ -212,39 +224,54 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
 
 def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
     """It cannot release a token, so it must not install one that can still be abandoned."""
-    ledger = ledger_of(parties)
-    entry = ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None)
+    ledger = make_ledger(parties)
+    entry = ledger.verify(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None)
     ledger.append(entry)
-    entry.promises = {module(name).id: parties.promised(name, entry.position.hash) for name in MODULES}
+    entry.promises = {
+        make_module_identity(name).id: parties.make_install_promise(name, entry.position.hash) for name in MODULES
+    }
     entry.stage = TokenInstallationStage.SPREADING
-    outside, origin = module("module-3").id, at(0, parties.hash)
+    outside, origin = make_module_identity("module-3").id, make_position(0, parties.hash)
     assert ledger.choose_next_message(outside, origin) is None
-    assert ledger.choose_next_message(module("module-1").id, origin) is not None
+    assert ledger.choose_next_message(make_module_identity("module-1").id, origin) is not None
     entry.stage = TokenInstallationStage.INSTALLED
-    assert ledger.choose_next_message(outside, origin) == ledger.choose_next_message(module("module-1").id, origin)
+    assert ledger.choose_next_message(outside, origin) == ledger.choose_next_message(
+        make_module_identity("module-1").id, origin
+    )
 
 
 def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
     """The coordinator does not extend another branch."""
-    ledger = ledger_of(parties)
-    ledger.append(ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None))
-    for position in (at(0, bytes(32)), at(1, bytes(32)), at(7, bytes(32))):
-        assert ledger.choose_next_message(module("module-1").id, position) is None
+    ledger = make_ledger(parties)
+    ledger.append(
+        ledger.verify(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None)
+    )
+    for position in (make_position(0, bytes(32)), make_position(1, bytes(32)), make_position(7, bytes(32))):
+        assert ledger.choose_next_message(make_module_identity("module-1").id, position) is None
 
 
 def test_a_new_member_need_not_promise(parties: Parties) -> None:
     """It waits for the promises of the remaining members."""
-    ledger = ledger_of(parties)
-    entry = ledger.verify(parties.token(parties.request(AddMember(member("module-3"))), ADA), None)
+    ledger = make_ledger(parties)
+    entry = ledger.verify(
+        parties.approve_and_issue_token(parties.make_change_request(AddMember(make_domain_member("module-3"))), ADA),
+        None,
+    )
     ledger.append(entry)
-    assert ledger.choose_next_message(module("module-3").id, at(0, parties.hash)) is None
-    assert list(ledger.list_members()) == sorted(module(name).id for name in (*MODULES, "module-3"))
+    assert ledger.choose_next_message(make_module_identity("module-3").id, make_position(0, parties.hash)) is None
+    assert list(ledger.list_members()) == sorted(make_module_identity(name).id for name in (*MODULES, "module-3"))
     assert entry.added_keys == ()
 
 
 def test_a_member_cannot_send_another_members_promise(parties: Parties) -> None:
     """The ledger refuses it."""
-    entry = ledger_of(parties).verify(parties.token(parties.request(AddDomainKey()), ADA), None)
-    entry.verify_promise_to_install_token(module("module-1").id, parties.promised("module-1", entry.position.hash))
+    entry = make_ledger(parties).verify(
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None
+    )
+    entry.verify_promise_to_install_token(
+        make_module_identity("module-1").id, parties.make_install_promise("module-1", entry.position.hash)
+    )
     with pytest.raises(PromiseMissing):
-        entry.verify_promise_to_install_token(module("module-1").id, parties.promised("module-2", entry.position.hash))
+        entry.verify_promise_to_install_token(
+            make_module_identity("module-1").id, parties.make_install_promise("module-2", entry.position.hash)
+        )

@@ -19,19 +19,19 @@ from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAtt
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.errors import FormatError, StateMismatch
-from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
+from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 
-ADA, BEN = person("ada"), person("ben")
-FRONT_END = person("front-end", Permission.SERVE)
-HERE = ("place=frankfurt",)
-STATE = 5
+ADA, BEN = make_person("ada"), make_person("ben")
+FRONT_END = make_person("front-end", Permission.SERVE)
+FRANKFURT_ATTRIBUTES = ("place=frankfurt",)
+STATE_FIELD_INDEX = 5
 """Place of the state in the body of a token, after its purpose and version."""
 MODULES = ("module-1", "module-2", "module-3")
 
 
-def parties_with(**attributes: tuple[str, ...]) -> tuple[ModuleOrOperatorAttributes, ...]:
+def make_placement_attributes(**attributes: tuple[str, ...]) -> tuple[ModuleOrOperatorAttributes, ...]:
     """Return the attributes of modules and people by name, as documents have them."""
-    ids = {name.replace("-", "_"): module(name).id for name in MODULES}
+    ids = {name.replace("-", "_"): make_module_identity(name).id for name in MODULES}
     ids |= {"ada": ADA.operator.id, "ben": BEN.operator.id}
     return tuple(
         sorted((ModuleOrOperatorAttributes(ids[name], its) for name, its in attributes.items()), key=lambda one: one.id)
@@ -46,31 +46,38 @@ def parties() -> Parties:
 
 def change(parties: Parties, asked: DomainChange) -> None:
     """Install a change."""
-    parties.follow(parties.token(parties.request(asked), ADA))
+    parties.advance_to(parties.approve_and_issue_token(parties.make_change_request(asked), ADA))
 
 
-def demand(parties: Parties, **attributes: tuple[str, ...]) -> None:
+def require_module_attribute(parties: Parties, **attributes: tuple[str, ...]) -> None:
     """Give these attributes, and demand one of every module."""
     change(
-        parties, ReplaceDomainAttributes(DomainAttributes(required_of_modules=HERE, parties=parties_with(**attributes)))
+        parties,
+        ReplaceDomainAttributes(
+            DomainAttributes(required_of_modules=FRANKFURT_ATTRIBUTES, parties=make_placement_attributes(**attributes))
+        ),
     )
 
 
-def test_a_demand_needs_the_attributes_of_all(parties: Parties) -> None:
+def test_every_module_must_have_a_required_attribute(parties: Parties) -> None:
     """The error names the module and its id, by which it can get them."""
-    with pytest.raises(StateMismatch, match=r"module-2 lacks place=frankfurt.*" + module("module-2").id.hex()):
-        demand(parties, module_1=HERE)
-    demand(parties, module_1=HERE, module_2=(*HERE, "vendor=example"))
-    assert parties.state.placement.required_of_modules == HERE
+    with pytest.raises(
+        StateMismatch, match=r"module-2 lacks place=frankfurt.*" + make_module_identity("module-2").id.hex()
+    ):
+        require_module_attribute(parties, module_1=FRANKFURT_ATTRIBUTES)
+    require_module_attribute(parties, module_1=FRANKFURT_ATTRIBUTES, module_2=(*FRANKFURT_ATTRIBUTES, "vendor=example"))
+    assert parties.state.placement.required_of_modules == FRANKFURT_ATTRIBUTES
 
 
 def test_a_module_may_have_its_attributes_before_it_is_added(parties: Parties) -> None:
     """And is refused without them."""
-    demand(parties, module_1=HERE, module_2=HERE)
+    require_module_attribute(parties, module_1=FRANKFURT_ATTRIBUTES, module_2=FRANKFURT_ATTRIBUTES)
     with pytest.raises(StateMismatch, match="module-3 lacks"):
-        change(parties, AddMember(member("module-3")))
-    demand(parties, module_1=HERE, module_2=HERE, module_3=HERE)
-    change(parties, AddMember(member("module-3")))
+        change(parties, AddMember(make_domain_member("module-3")))
+    require_module_attribute(
+        parties, module_1=FRANKFURT_ATTRIBUTES, module_2=FRANKFURT_ATTRIBUTES, module_3=FRANKFURT_ATTRIBUTES
+    )
+    change(parties, AddMember(make_domain_member("module-3")))
 
 
 def test_operators_that_may_govern_need_a_clearance_and_services_do_not(parties: Parties) -> None:
@@ -78,7 +85,9 @@ def test_operators_that_may_govern_need_a_clearance_and_services_do_not(parties:
     cleared = ("clearance=secret",)
     change(
         parties,
-        ReplaceDomainAttributes(DomainAttributes(required_of_operators=cleared, parties=parties_with(ada=cleared))),
+        ReplaceDomainAttributes(
+            DomainAttributes(required_of_operators=cleared, parties=make_placement_attributes(ada=cleared))
+        ),
     )
     with pytest.raises(StateMismatch, match="ben lacks clearance=secret"):
         change(parties, AddOperator(BEN.operator))
@@ -94,18 +103,18 @@ def test_the_attributes_must_change(parties: Parties) -> None:
         change(parties, ReplaceDomainAttributes(DomainAttributes()))
 
 
-def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> None:
+def test_documents_omit_an_empty_placement(parties: Parties) -> None:
     """So domains without attributes stay readable for version 0.1, and get the same bytes from every version."""
     fields = []
     for asked in (
         AddOperator(BEN.operator),
-        ReplaceDomainAttributes(DomainAttributes(parties=parties_with(module_1=HERE))),
+        ReplaceDomainAttributes(DomainAttributes(parties=make_placement_attributes(module_1=FRANKFURT_ATTRIBUTES))),
         ReplaceDomainAttributes(DomainAttributes()),
     ):
-        token = parties.token(parties.request(asked), ADA)
-        state = cbor2.loads(domain_token.CODEC.decode(token).body)[STATE]
+        token = parties.approve_and_issue_token(parties.make_change_request(asked), ADA)
+        state = cbor2.loads(domain_token.CODEC.decode(token).body)[STATE_FIELD_INDEX]
         fields.append(len(state))
-        parties.follow(token)
+        parties.advance_to(token)
     assert fields == [10, 11, 10]
 
 
@@ -115,14 +124,17 @@ def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> N
         lambda: DomainAttributes(required_of_modules=("b=1", "a=1")),
         lambda: DomainAttributes(required_of_operators=("a=1", "a=1")),
         lambda: DomainAttributes(
-            parties=(ModuleOrOperatorAttributes(bytes(16), HERE), ModuleOrOperatorAttributes(bytes(16), HERE))
+            parties=(
+                ModuleOrOperatorAttributes(bytes(16), FRANKFURT_ATTRIBUTES),
+                ModuleOrOperatorAttributes(bytes(16), FRANKFURT_ATTRIBUTES),
+            )
         ),
         lambda: ModuleOrOperatorAttributes(bytes(16), ()),
         lambda: ModuleOrOperatorAttributes(bytes(16), ("b=1", "a=1")),
     ],
     ids=["unsorted", "twice", "a party twice", "a party without any", "unsorted of a party"],
 )
-def test_a_placement_has_one_form(wrong: Callable[[], object]) -> None:
+def test_a_placement_has_one_canonical_encoding(wrong: Callable[[], object]) -> None:
     """What is signed has one encoding."""
     with pytest.raises(ValueError, match=r"sorted|at least one attribute"):
         wrong()
@@ -131,14 +143,16 @@ def test_a_placement_has_one_form(wrong: Callable[[], object]) -> None:
 @pytest.mark.parametrize(
     "text", ["frankfurt", "Place=frankfurt", "place=", "place=a b", "place=a\n", "=a", f"a={'b' * 127}"]
 )
-def test_other_texts_are_no_attributes(parties: Parties, text: str) -> None:
+def test_malformed_attributes_are_rejected(parties: Parties, text: str) -> None:
     """They cannot contain anything that confuses a line of output."""
-    encoded = parties.request(ReplaceDomainAttributes(DomainAttributes(required_of_modules=(text,))))
+    encoded = parties.make_change_request(ReplaceDomainAttributes(DomainAttributes(required_of_modules=(text,))))
     with pytest.raises(FormatError):
         change_request.CODEC.decode(encoded)
 
 
-def test_older_versions_cannot_read_it(parties: Parties) -> None:
+def test_a_placement_change_requires_format_level_2(parties: Parties) -> None:
     """So the coordinator refuses such a request until the upgrade is finished."""
-    request = parties.request(ReplaceDomainAttributes(DomainAttributes(parties=parties_with(module_1=HERE))))
+    request = parties.make_change_request(
+        ReplaceDomainAttributes(DomainAttributes(parties=make_placement_attributes(module_1=FRANKFURT_ATTRIBUTES)))
+    )
     assert get_required_format_level(ApprovedRequest(request, ())) == 2

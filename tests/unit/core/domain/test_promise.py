@@ -9,64 +9,80 @@ from keystead.core.domain.promise import require_promises_to_install_domain_toke
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.errors import FormatError, PromiseMissing, SignatureError
-from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
+from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 
-ADA = person("ada")
+ADA = make_person("ada")
 NAMES = ["module-1", "module-2", "module-3"]
 PARTIES = Parties([ADA], NAMES, QuorumRules(make_quorum_rule(1, ADA)))
-SUCCESSOR = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
+SUCCESSOR = PARTIES.verify_successor(PARTIES.approve_and_issue_token(PARTIES.make_change_request(AddDomainKey()), ADA))
 
 
-def promised(name: str, successor: VerifiedDomainToken = SUCCESSOR) -> bytes:
+def make_install_promise(name: str, successor: VerifiedDomainToken = SUCCESSOR) -> bytes:
     """Return a module's promise."""
-    return PARTIES.promised(name, successor.hash)
+    return PARTIES.make_install_promise(name, successor.hash)
 
 
-def judge(*promises: bytes, successor: VerifiedDomainToken = SUCCESSOR) -> None:
+def check_install_promises(*promises: bytes, successor: VerifiedDomainToken = SUCCESSOR) -> None:
     """Check whether these promises are sufficient."""
     require_promises_to_install_domain_token(PARTIES.state, PARTIES.hash, successor, promises)
 
 
 def test_the_promises_of_all_members_suffice() -> None:
     """Order and duplicates do not matter."""
-    judge(*map(promised, NAMES))
-    judge(*map(promised, reversed(NAMES)), promised(NAMES[0]))
+    check_install_promises(*map(make_install_promise, NAMES))
+    check_install_promises(*map(make_install_promise, reversed(NAMES)), make_install_promise(NAMES[0]))
 
 
 @pytest.mark.parametrize("missing", NAMES)
 def test_every_promise_is_required(missing: str) -> None:
     """A majority is not enough."""
     with pytest.raises(PromiseMissing):
-        judge(*(promised(name) for name in NAMES if name != missing))
+        check_install_promises(*(make_install_promise(name) for name in NAMES if name != missing))
 
 
 def test_only_remaining_members_must_promise() -> None:
     """New and removed members need not, though a removed one may have done so."""
-    going = PARTIES.verify_successor(PARTIES.token(PARTIES.request(RemoveMember(module("module-3").id)), ADA))
-    judge(promised("module-1", going), promised("module-2", going), successor=going)
-    coming = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddMember(member("module-4"))), ADA))
-    judge(*(promised(name, coming) for name in NAMES), successor=coming)
+    going = PARTIES.verify_successor(
+        PARTIES.approve_and_issue_token(
+            PARTIES.make_change_request(RemoveMember(make_module_identity("module-3").id)), ADA
+        )
+    )
+    check_install_promises(
+        make_install_promise("module-1", going), make_install_promise("module-2", going), successor=going
+    )
+    coming = PARTIES.verify_successor(
+        PARTIES.approve_and_issue_token(PARTIES.make_change_request(AddMember(make_domain_member("module-4"))), ADA)
+    )
+    check_install_promises(*(make_install_promise(name, coming) for name in NAMES), successor=coming)
     with pytest.raises(PromiseMissing):
-        judge(*(promised(name, coming) for name in (*NAMES, "module-4")), successor=coming)
+        check_install_promises(*(make_install_promise(name, coming) for name in (*NAMES, "module-4")), successor=coming)
 
 
-def test_a_promise_of_another_successor_does_not_count() -> None:
+def test_a_promise_for_another_token_does_not_count() -> None:
     """It belongs to a competing token."""
-    rival = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
+    rival = PARTIES.verify_successor(PARTIES.approve_and_issue_token(PARTIES.make_change_request(AddDomainKey()), ADA))
     with pytest.raises(PromiseMissing):
-        judge(promised("module-1"), promised("module-2"), promised("module-3", rival))
+        check_install_promises(
+            make_install_promise("module-1"), make_install_promise("module-2"), make_install_promise("module-3", rival)
+        )
 
 
 @pytest.mark.parametrize("field", ["domain", "predecessor", "successor", "member"])
 def test_an_altered_promise_is_refused(field: str) -> None:
     """The signature covers every field."""
-    word = promise.PROMISE_TO_INSTALL_CODEC.decode(promised("module-1"))
-    edited = msgspec.structs.replace(word, **{field: module("module-2").id if field == "member" else bytes(32)})
+    word = promise.PROMISE_TO_INSTALL_CODEC.decode(make_install_promise("module-1"))
+    edited = msgspec.structs.replace(
+        word, **{field: make_module_identity("module-2").id if field == "member" else bytes(32)}
+    )
     with pytest.raises((PromiseMissing, SignatureError)):
-        judge(promise.PROMISE_TO_INSTALL_CODEC.encode(edited), promised("module-2"), promised("module-3"))
+        check_install_promises(
+            promise.PROMISE_TO_INSTALL_CODEC.encode(edited),
+            make_install_promise("module-2"),
+            make_install_promise("module-3"),
+        )
 
 
 def test_a_malformed_promise_is_refused() -> None:
     """It raises FormatError."""
     with pytest.raises(FormatError):
-        judge(SUCCESSOR.encoded)
+        check_install_promises(SUCCESSOR.encoded)

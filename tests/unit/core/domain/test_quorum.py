@@ -25,13 +25,13 @@ STRANGER = OperatorId(b"s" * 16)
 OFFICERS_AND_AUDITOR = RuleThreshold(2, (OperatorThreshold(2, (A, B, C)), OperatorThreshold(1, (D, E))))
 
 
-def sets_of(everyone: list[OperatorId]) -> list[frozenset[OperatorId]]:
+def list_operator_subsets(everyone: list[OperatorId]) -> list[frozenset[OperatorId]]:
     """Return every subset of the operators."""
     sizes = range(len(everyone) + 1)
     return [frozenset(chosen) for chosen in chain.from_iterable(combinations(everyone, size) for size in sizes)]
 
 
-def met(rule: Rule, signers: frozenset[OperatorId]) -> bool:
+def is_rule_met(rule: Rule, signers: frozenset[OperatorId]) -> bool:
     """Whether the signers satisfy the rule."""
     try:
         require_quorum(rule, signers)
@@ -44,15 +44,15 @@ def met(rule: Rule, signers: frozenset[OperatorId]) -> bool:
 def test_k_of_n_needs_k_listed_operators(count: int) -> None:
     """Checked for all subsets of five operators and a stranger."""
     listed = set(EVERYONE[:5])
-    for signers in sets_of([*EVERYONE, STRANGER]):
-        assert met(OperatorThreshold(count, tuple(EVERYONE)), signers) == (len(signers & listed) >= count)
+    for signers in list_operator_subsets([*EVERYONE, STRANGER]):
+        assert is_rule_met(OperatorThreshold(count, tuple(EVERYONE)), signers) == (len(signers & listed) >= count)
 
 
 def test_two_officers_and_an_auditor() -> None:
     """A nested rule requires enough signers in each group."""
-    for signers in sets_of(EVERYONE):
+    for signers in list_operator_subsets(EVERYONE):
         expected = len(signers & {A, B, C}) >= 2 and len(signers & {D, E}) >= 1
-        assert met(OFFICERS_AND_AUDITOR, signers) == expected
+        assert is_rule_met(OFFICERS_AND_AUDITOR, signers) == expected
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_an_operator_in_every_quorum_is_indispensable(rule: Rule, needed: set[Op
     assert quorum.find_indispensable_operators(rule) == needed
 
 
-REFUSED: dict[str, tuple[Rule, str]] = {
+INVALID_RULES: dict[str, tuple[Rule, str]] = {
     "more signatures than operators": (OperatorThreshold(3, (A, B)), "as many operators as it requires"),
     "nobody": (OperatorThreshold(1, ()), "as many operators as it requires"),
     "an operator twice": (OperatorThreshold(1, (A, A)), "without duplicates"),
@@ -91,22 +91,22 @@ REFUSED: dict[str, tuple[Rule, str]] = {
 }
 
 
-@pytest.mark.parametrize("name", REFUSED)
+@pytest.mark.parametrize("name", INVALID_RULES)
 def test_an_unsatisfiable_or_ambiguous_rule_is_refused(name: str) -> None:
     """No rule can be impossible to satisfy, or count an operator twice."""
-    rule, why = REFUSED[name]
+    rule, why = INVALID_RULES[name]
     with pytest.raises(UnsatisfiableRule, match=why):
         check_rules(QuorumRules(rule), frozenset(EVERYONE))
 
 
-def routine(kind: RequestKind, rule: Rule) -> QuorumRules:
+def make_rules_with_routine_kinds(kind: RequestKind, rule: Rule) -> QuorumRules:
     """Return rules with a constitutional rule of two officers and an auditor."""
     return QuorumRules(OFFICERS_AND_AUDITOR, (KeyRotationQuorumRule(kind, rule),))
 
 
 def test_routine_kinds_can_have_their_own_rule() -> None:
     """The constitutional rule governs all others."""
-    rules = routine(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A, B)))
+    rules = make_rules_with_routine_kinds(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A, B)))
     check_rules(rules, frozenset(EVERYONE))
     assert rules.get_rule(RequestKind.ADD_DOMAIN_KEY) == OperatorThreshold(1, (A, B))
     for kind in set(RequestKind) - {RequestKind.ADD_DOMAIN_KEY}:
@@ -121,14 +121,14 @@ def test_routine_kinds_can_have_their_own_rule() -> None:
 def test_the_constitutional_rule_is_never_the_weaker_one(rule: Rule) -> None:
     """Each of its quorums must satisfy every routine rule."""
     with pytest.raises(UnsatisfiableRule, match="stricter than the default"):
-        check_rules(routine(RequestKind.ADD_DOMAIN_KEY, rule), frozenset(EVERYONE))
+        check_rules(make_rules_with_routine_kinds(RequestKind.ADD_DOMAIN_KEY, rule), frozenset(EVERYONE))
 
 
 @pytest.mark.parametrize("kind", sorted(set(RequestKind) - KEY_ROTATION_REQUEST_KINDS))
 def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> None:
     """These are changes of members, operators and rules, drops, abandonment and recovery."""
     with pytest.raises(UnsatisfiableRule, match="their own quorum rule"):
-        check_rules(routine(kind, OperatorThreshold(1, (A,))), frozenset(EVERYONE))
+        check_rules(make_rules_with_routine_kinds(kind, OperatorThreshold(1, (A,))), frozenset(EVERYONE))
 
 
 def test_a_kind_has_one_rule() -> None:

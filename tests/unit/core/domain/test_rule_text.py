@@ -10,19 +10,19 @@ from keystead.core.domain.rule_syntax import find_operator, format_operator_name
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.errors import FormatError
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.parties import make_quorum_rule, person
+from tests.simulators.parties import make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
 
-ADA, BEN, CY, DEE, EVE = EVERYONE = [person(name) for name in ("ada", "ben", "cy", "dee", "2")]
+ADA, BEN, CY, DEE, EVE = EVERYONE = [make_person(name) for name in ("ada", "ben", "cy", "dee", "2")]
 
 
-def state(*more: Operator) -> DomainState:
+def make_state(*more: Operator) -> DomainState:
     """Return a state with all operators and these additional ones."""
     operators = sorted((*(one.operator for one in EVERYONE), *more), key=lambda one: one.id)
     return DomainState(bytes(32), 0, (), tuple(operators), QuorumRules(make_quorum_rule(1, ADA)), ())
 
 
-def namesake() -> Operator:
+def make_second_ada() -> Operator:
     """Return another operator named ada."""
     return Operator.from_public_key(
         "ada", OperatorKey.generate(SeededRandomness(7, "namesake"), "").public_key, frozenset({Permission.GOVERN})
@@ -46,10 +46,10 @@ def rules() -> st.SearchStrategy[Rule]:
 )
 def test_a_formatted_rule_can_be_parsed(rule: Rule) -> None:
     """Nothing is lost."""
-    assert parse_rule(format_rule(rule, state()), state()) == rule
+    assert parse_rule(format_rule(rule, make_state()), make_state()) == rule
 
 
-SAID = {
+VALID_RULE_CASES = {
     "two of three": ("2 of (ada, ben, cy)", make_quorum_rule(2, ADA, BEN, CY)),
     "spaces do not matter": (" 2 of(ada,ben ,cy ) ", make_quorum_rule(2, ADA, BEN, CY)),
     "two groups": (
@@ -69,13 +69,13 @@ SAID = {
 }
 
 
-@pytest.mark.parametrize(("words", "rule"), SAID.values(), ids=SAID)
+@pytest.mark.parametrize(("words", "rule"), VALID_RULE_CASES.values(), ids=VALID_RULE_CASES)
 def test_every_form_of_the_grammar_is_parsed(words: str, rule: Rule) -> None:
     """These are the forms that people write."""
-    assert parse_rule(words, state()) == rule
+    assert parse_rule(words, make_state()) == rule
 
 
-REFUSED = {
+INVALID_RULE_STRINGS = {
     "nothing": "",
     "no count": "of (ada)",
     "a count of zero": "0 of (ada)",
@@ -91,32 +91,34 @@ REFUSED = {
 }
 
 
-@pytest.mark.parametrize("words", REFUSED.values(), ids=REFUSED)
+@pytest.mark.parametrize("words", INVALID_RULE_STRINGS.values(), ids=INVALID_RULE_STRINGS)
 def test_an_invalid_rule_is_refused(words: str) -> None:
     """The parser does not guess."""
     with pytest.raises(FormatError):
-        parse_rule(words, state())
+        parse_rule(words, make_state())
 
 
 @given(st.text(alphabet="ada ben0123of(),;", max_size=60))
 def test_any_text_is_a_rule_or_raises_format_error(words: str) -> None:
     """No text raises another error."""
     try:
-        parse_rule(words, state())
+        parse_rule(words, make_state())
     except FormatError:
         return
 
 
 def test_a_shared_name_identifies_nobody() -> None:
     """Operators with the same name are shown by id."""
-    both = state(namesake())
+    both = make_state(make_second_ada())
     assert format_operator_name(ADA.operator.id, both) == ADA.operator.id.hex()[:8]
-    assert format_operator_name(namesake().id, state()) == namesake().id.hex()[:8]  # who is not listed has none
+    assert (
+        format_operator_name(make_second_ada().id, make_state()) == make_second_ada().id.hex()[:8]
+    )  # who is not listed has none
     with pytest.raises(FormatError, match="several operators"):
         find_operator("ada", both.operators)
 
 
 def test_a_name_takes_precedence_over_an_id() -> None:
     """This matters if a name looks like the beginning of another operator's id."""
-    called = msgspec.structs.replace(namesake(), name=ADA.operator.id.hex()[:8])
-    assert find_operator(called.name, state(called).operators) == called
+    called = msgspec.structs.replace(make_second_ada(), name=ADA.operator.id.hex()[:8])
+    assert find_operator(called.name, make_state(called).operators) == called

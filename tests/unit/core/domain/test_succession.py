@@ -46,27 +46,30 @@ from tests.simulators.parties import (
     ONE_HOUR_LATER_MS,
     Parties,
     approve_request,
+    make_domain_member,
+    make_module_identity,
+    make_person,
     make_quorum_rule,
-    member,
-    module,
-    person,
 )
 
-PEOPLE = [person(name) for name in ("ada", "ben", "cleo", "dan", "eve")]
-FRONT_END = person("front-end", Permission.SERVE)
-STRANGER = person("stranger")
-LINK = person("host-b", Permission.LINK)
+PEOPLE = [make_person(name) for name in ("ada", "ben", "cleo", "dan", "eve")]
+FRONT_END = make_person("front-end", Permission.SERVE)
+STRANGER = make_person("stranger")
+LINK = make_person("host-b", Permission.LINK)
 CONSTITUTION = make_quorum_rule(3, *PEOPLE)
 RULES = QuorumRules(CONSTITUTION, (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
 SUBSETS = list(chain.from_iterable(combinations(PEOPLE, size) for size in range(len(PEOPLE) + 1)))
 
 COMMANDS: dict[str, tuple[DomainChange, int]] = {
     "add a domain key": (AddDomainKey(), 2),
-    "add a member": (AddMember(member("module-3")), 3),
-    "remove a member": (RemoveMember(module("module-2").id), 3),
-    "add a host": (AddHost(member("module-3"), (LINK.operator,)), 3),
-    "add a host with several modules": (AddHost(member("module-3"), (LINK.operator,), (member("module-4"),)), 3),
-    "remove a host": (RemoveHost((module("module-2").id,), (FRONT_END.operator.id,)), 3),
+    "add a member": (AddMember(make_domain_member("module-3")), 3),
+    "remove a member": (RemoveMember(make_module_identity("module-2").id), 3),
+    "add a host": (AddHost(make_domain_member("module-3"), (LINK.operator,)), 3),
+    "add a host with several modules": (
+        AddHost(make_domain_member("module-3"), (LINK.operator,), (make_domain_member("module-4"),)),
+        3,
+    ),
+    "remove a host": (RemoveHost((make_module_identity("module-2").id,), (FRONT_END.operator.id,)), 3),
     "add an operator": (AddOperator(STRANGER.operator), 3),
     "remove an operator": (RemoveOperator(FRONT_END.operator.id), 3),
     "change the rules to those that ask for less": (ReplaceQuorumRules(QuorumRules(make_quorum_rule(2, *PEOPLE))), 3),
@@ -88,58 +91,59 @@ def test_every_quorum_can_change_the_domain(parties: Parties, name: str) -> None
     """Checked for all subsets of five signers; no other subset can."""
     change, needed = COMMANDS[name]
     for signers in SUBSETS:
-        request = parties.request(change)
+        request = parties.make_change_request(change)
         if len(signers) < needed:
             with pytest.raises(QuorumNotMet):
-                parties.token(request, *signers)
+                parties.approve_and_issue_token(request, *signers)
         else:
-            assert parties.verify_successor(parties.token(request, *signers)).state.version == 1
+            assert parties.verify_successor(parties.approve_and_issue_token(request, *signers)).state.version == 1
 
 
 def test_a_duplicate_signature_counts_once(parties: Parties) -> None:
     """Three signatures of one operator are one signer."""
     with pytest.raises(QuorumNotMet):
-        parties.token(parties.request(AddDomainKey()), PEOPLE[0], PEOPLE[0], PEOPLE[0])
-    parties.token(parties.request(AddDomainKey()), PEOPLE[0], PEOPLE[0], PEOPLE[1])
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), PEOPLE[0], PEOPLE[0], PEOPLE[0])
+    parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), PEOPLE[0], PEOPLE[0], PEOPLE[1])
 
 
 WRONG_REQUESTS: dict[str, tuple[type[Refusal], Callable[[Parties], ApprovedRequest]]] = {
     "signed by a stranger": (
         UnknownOperator,
-        lambda parties: approve_request(parties.request(AddDomainKey()), *PEOPLE, STRANGER),
+        lambda parties: approve_request(parties.make_change_request(AddDomainKey()), *PEOPLE, STRANGER),
     ),
     "signed by an operator that may not govern": (
         NotPermitted,
-        lambda parties: approve_request(parties.request(AddDomainKey()), *PEOPLE, FRONT_END),
+        lambda parties: approve_request(parties.make_change_request(AddDomainKey()), *PEOPLE, FRONT_END),
     ),
     "expired": (
         RequestExpired,
-        lambda parties: approve_request(parties.request(AddDomainKey(), expires=FIXED_NOW_MS - 1), *PEOPLE),
+        lambda parties: approve_request(parties.make_change_request(AddDomainKey(), expires=FIXED_NOW_MS - 1), *PEOPLE),
     ),
     "of another domain": (
         WrongDomain,
-        lambda parties: approve_request(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE),
+        lambda parties: approve_request(parties.make_change_request(AddDomainKey(), domain=bytes(32)), *PEOPLE),
     ),
     "of another predecessor": (
         WrongPredecessor,
-        lambda parties: approve_request(parties.request(AddDomainKey(), predecessor=bytes(32)), *PEOPLE),
+        lambda parties: approve_request(parties.make_change_request(AddDomainKey(), predecessor=bytes(32)), *PEOPLE),
     ),
     "with signatures of another request": (
         SignatureError,
         lambda parties: ApprovedRequest(
-            parties.request(AddDomainKey()), approve_request(parties.request(AddDomainKey()), *PEOPLE).signatures
+            parties.make_change_request(AddDomainKey()),
+            approve_request(parties.make_change_request(AddDomainKey()), *PEOPLE).signatures,
         ),
     ),
     "with another's signature": (
         SignatureError,
-        lambda parties: _with_swapped_signers(approve_request(parties.request(AddDomainKey()), *PEOPLE)),
+        lambda parties: _swap_signers(approve_request(parties.make_change_request(AddDomainKey()), *PEOPLE)),
     ),
-    "without signatures": (QuorumNotMet, lambda parties: approve_request(parties.request(AddDomainKey()))),
+    "without signatures": (QuorumNotMet, lambda parties: approve_request(parties.make_change_request(AddDomainKey()))),
     "no request": (FormatError, lambda _: approve_request(b"no request", *PEOPLE)),
 }
 
 
-def _with_swapped_signers(approved: ApprovedRequest) -> ApprovedRequest:
+def _swap_signers(approved: ApprovedRequest) -> ApprovedRequest:
     first, second, *others = approved.signatures
     swapped = (
         msgspec.structs.replace(first, operator=second.operator),
@@ -159,8 +163,8 @@ def test_invalid_requests_are_refused(parties: Parties, name: str) -> None:
 
 def test_a_request_is_valid_until_it_expires(parties: Parties) -> None:
     """The expiry itself is still valid. It is not checked once all members promised in time."""
-    request = parties.request(AddDomainKey())
-    token = parties.token(request, *PEOPLE)
+    request = parties.make_change_request(AddDomainKey())
+    token = parties.approve_and_issue_token(request, *PEOPLE)
     parties.verify_successor(token, now=ONE_HOUR_LATER_MS)
     with pytest.raises(RequestExpired):
         parties.verify_successor(token, now=ONE_HOUR_LATER_MS + 1)
@@ -169,11 +173,11 @@ def test_a_request_is_valid_until_it_expires(parties: Parties) -> None:
 
 def test_a_replayed_request_is_refused(parties: Parties) -> None:
     """After its installation, the request and its token belong to an earlier state."""
-    request = parties.request(AddDomainKey())
-    token = parties.token(request, *PEOPLE)
-    parties.follow(token)
+    request = parties.make_change_request(AddDomainKey())
+    token = parties.approve_and_issue_token(request, *PEOPLE)
+    parties.advance_to(token)
     with pytest.raises(WrongPredecessor):
-        parties.token(request, *PEOPLE)
+        parties.approve_and_issue_token(request, *PEOPLE)
     with pytest.raises(WrongVersion):
         parties.verify_successor(token)
 
@@ -181,24 +185,31 @@ def test_a_replayed_request_is_refused(parties: Parties) -> None:
 def test_a_removed_operator_cannot_sign_or_return(parties: Parties) -> None:
     """Its signature raises a different error than a stranger's."""
     everyone = PEOPLE[:4]
-    parties.follow(
-        parties.token(parties.request(ReplaceQuorumRules(QuorumRules(make_quorum_rule(3, *everyone)))), *everyone)
+    parties.advance_to(
+        parties.approve_and_issue_token(
+            parties.make_change_request(ReplaceQuorumRules(QuorumRules(make_quorum_rule(3, *everyone)))), *everyone
+        )
     )
-    parties.follow(parties.token(parties.request(RemoveOperator(PEOPLE[4].operator.id)), *everyone))
+    parties.advance_to(
+        parties.approve_and_issue_token(parties.make_change_request(RemoveOperator(PEOPLE[4].operator.id)), *everyone)
+    )
     with pytest.raises(RemovedOperator):
-        parties.token(parties.request(AddDomainKey()), *PEOPLE)
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE)
     with pytest.raises(StateMismatch, match="removed permanently"):
-        parties.token(parties.request(AddOperator(PEOPLE[4].operator)), *everyone)
+        parties.approve_and_issue_token(parties.make_change_request(AddOperator(PEOPLE[4].operator)), *everyone)
 
 
 WRONG_CHANGES: dict[str, tuple[type[Refusal], DomainChange]] = {
-    "a member that is one already": (StateMismatch, AddMember(member("module-1"))),
+    "a member that is one already": (StateMismatch, AddMember(make_domain_member("module-1"))),
     "a host whose service is an operator already": (
         StateMismatch,
-        AddHost(member("module-3"), (FRONT_END.operator,)),
+        AddHost(make_domain_member("module-3"), (FRONT_END.operator,)),
     ),
-    "a host whose module is a member already": (StateMismatch, AddHost(member("module-1"), (LINK.operator,))),
-    "removing a module that is no member": (StateMismatch, RemoveMember(module("module-3").id)),
+    "a host whose module is a member already": (
+        StateMismatch,
+        AddHost(make_domain_member("module-1"), (LINK.operator,)),
+    ),
+    "removing a module that is no member": (StateMismatch, RemoveMember(make_module_identity("module-3").id)),
     "an operator that is listed so already": (StateMismatch, AddOperator(PEOPLE[0].operator)),
     "removing an operator that is none": (StateMismatch, RemoveOperator(STRANGER.operator.id)),
     "removing an operator that a rule names": (UnsatisfiableRule, RemoveOperator(PEOPLE[0].operator.id)),
@@ -225,14 +236,16 @@ def test_changes_that_do_not_apply_are_refused(parties: Parties, name: str) -> N
     """These change nothing, name something that does not exist, or lead to unsatisfiable rules."""
     error, change = WRONG_CHANGES[name]
     with pytest.raises(error):
-        parties.token(parties.request(change), *PEOPLE)
+        parties.approve_and_issue_token(parties.make_change_request(change), *PEOPLE)
 
 
 def test_the_last_member_cannot_be_removed() -> None:
     """Otherwise the domain could never be changed again."""
     parties = Parties([PEOPLE[0]], ["module-1"], QuorumRules(make_quorum_rule(1, PEOPLE[0])))
     with pytest.raises(StateMismatch, match="no active member"):
-        parties.token(parties.request(RemoveMember(module("module-1").id)), PEOPLE[0])
+        parties.approve_and_issue_token(
+            parties.make_change_request(RemoveMember(make_module_identity("module-1").id)), PEOPLE[0]
+        )
 
 
 def test_new_rules_need_the_signatures_of_the_new_quorum() -> None:
@@ -241,34 +254,38 @@ def test_new_rules_need_the_signatures_of_the_new_quorum() -> None:
     parties = Parties([ada, ben], ["module-1"], QuorumRules(make_quorum_rule(1, ada)))
     handover = ReplaceQuorumRules(QuorumRules(make_quorum_rule(1, ben)))
     with pytest.raises(QuorumNotMet):
-        parties.token(parties.request(handover), ada)
+        parties.approve_and_issue_token(parties.make_change_request(handover), ada)
     with pytest.raises(QuorumNotMet):
-        parties.token(parties.request(handover), ben)
-    parties.follow(parties.token(parties.request(handover), ada, ben))
+        parties.approve_and_issue_token(parties.make_change_request(handover), ben)
+    parties.advance_to(parties.approve_and_issue_token(parties.make_change_request(handover), ada, ben))
     with pytest.raises(QuorumNotMet):
-        parties.token(parties.request(AddDomainKey()), ada)
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ada)
 
 
 @pytest.mark.parametrize("issuer", ["module-1", "module-2"])
 def test_any_member_can_create_tokens(parties: Parties, issuer: str) -> None:
     """The token names its version, its signers and its issuer."""
-    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), *PEOPLE[:2], by=issuer))
+    successor = parties.verify_successor(
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE[:2], by=issuer)
+    )
     assert successor.state.version == parties.state.version + 1
-    assert successor.body.issuer == module(issuer).id
+    assert successor.body.issuer == make_module_identity(issuer).id
     assert [one.operator for one in successor.body.approved.signatures] == [one.operator.id for one in PEOPLE[:2]]
 
 
 def test_a_token_from_a_non_member_is_refused(parties: Parties) -> None:
     """The quorum's signatures do not matter."""
     with pytest.raises(NotAMember):
-        parties.token(parties.request(AddDomainKey()), *PEOPLE, by="module-3")
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE, by="module-3")
 
 
 def test_a_token_has_the_complete_state(parties: Parties) -> None:
     """This includes members, operators, rules and all domain keys."""
-    parties.follow(parties.token(parties.request(AddDomainKey()), *PEOPLE))
+    parties.advance_to(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE))
     kept = parties.state.domain_keys
-    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), *PEOPLE))
+    successor = parties.verify_successor(
+        parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE)
+    )
     assert successor.state.members == parties.state.members
     assert successor.state.operators == parties.state.operators
     assert successor.state.rules == RULES
@@ -277,33 +294,35 @@ def test_a_token_has_the_complete_state(parties: Parties) -> None:
     assert [package.member for package in successor.body.packages] == [one.id for one in successor.state.members]
 
 
-def _tampered(parties: Parties, token: bytes, **changed: object) -> bytes:
+def _tamper_with_token(parties: Parties, token: bytes, **changed: object) -> bytes:
     """Return the token with another body, signed by its issuer."""
     decoded = domain_token.CODEC.decode(token)
     body = msgspec.structs.replace(domain_token.BODY_CODEC.decode(decoded.body), **changed)
-    return _signed_by(parties.modules[0], domain_token.BODY_CODEC.encode(body))
+    return _sign_token_as(parties.modules[0], domain_token.BODY_CODEC.encode(body))
 
 
-def _signed_by(name: str, body: bytes) -> bytes:
+def _sign_token_as(name: str, body: bytes) -> bytes:
     mac = bytes(32)
-    signature = module(name).signing.sign(
+    signature = make_module_identity(name).signing.sign(
         DomainSeparationLabel.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac)
     )
     return domain_token.CODEC.encode(DomainToken(body, mac, signature))
 
 
-def _lies(parties: Parties, body: TokenBody) -> Iterator[tuple[str, type[Refusal], dict[str, object]]]:
+def _generate_manipulations(
+    parties: Parties, body: TokenBody
+) -> Iterator[tuple[str, type[Refusal], dict[str, object]]]:
     """Yield every manipulation that a malicious issuer could try."""
     state = body.state
     replace = msgspec.structs.replace
-    approved = approve_request(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE)
+    approved = approve_request(parties.make_change_request(AddDomainKey(), domain=bytes(32)), *PEOPLE)
     kept = DomainKeyEntry(state.domain_keys[0].id, bytes(32), state.domain_keys[0].added_version)
     yield "another domain", WrongDomain, {"state": replace(state, domain=bytes(32))}
     yield "a later version", WrongVersion, {"state": replace(state, version=state.version + 1)}
     yield "the same version", WrongVersion, {"state": replace(state, version=state.version - 1)}
     yield "another predecessor", WrongPredecessor, {"predecessor": bytes(32)}
     yield "no member made it", NotAMember, {"issuer": bytes(16)}
-    yield "another member made it", SignatureError, {"issuer": module("module-2").id}
+    yield "another member made it", SignatureError, {"issuer": make_module_identity("module-2").id}
     yield "a request for another domain", WrongDomain, {"approved": approved}
     yield "an operator more", StateMismatch, {"state": replace(state, operators=(*state.operators, STRANGER.operator))}
     yield "a member less", StateMismatch, {"state": replace(state, members=state.members[:1])}
@@ -323,18 +342,18 @@ def _lies(parties: Parties, body: TokenBody) -> Iterator[tuple[str, type[Refusal
 
 def test_a_malicious_issuer_cannot_change_the_state(parties: Parties) -> None:
     """The state must be exactly the result of the request."""
-    parties.follow(parties.token(parties.request(AddDomainKey()), *PEOPLE))
-    token = parties.token(parties.request(AddDomainKey()), *PEOPLE)
+    parties.advance_to(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE))
+    token = parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE)
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
-    for name, error, changed in _lies(parties, body):
+    for name, error, changed in _generate_manipulations(parties, body):
         with pytest.raises(Refusal) as refused:
-            parties.verify_successor(_tampered(parties, token, **changed))
+            parties.verify_successor(_tamper_with_token(parties, token, **changed))
         assert type(refused.value) is error, name
 
 
 def test_every_flipped_bit_is_refused(parties: Parties) -> None:
     """Tries every 97th bit, and every bit of the first hundred bytes."""
-    token = parties.token(parties.request(AddDomainKey()), *PEOPLE[:2])
+    token = parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), *PEOPLE[:2])
     for position in chain(range(100), range(100, len(token), 97)):
         changed = bytearray(token)
         changed[position] ^= 1 << position % 8
@@ -342,13 +361,15 @@ def test_every_flipped_bit_is_refused(parties: Parties) -> None:
             parties.verify_successor(bytes(changed))
 
 
-def test_older_processes_are_asked_before_a_host_is_added(parties: Parties) -> None:
+def test_adding_a_host_requires_a_newer_format_level(parties: Parties) -> None:
     """They cannot read the request, which every token after it builds on."""
-    joining = member("module-3")
+    joining = make_domain_member("module-3")
     host = AddHost(joining, (LINK.operator,))
-    larger = msgspec.structs.replace(host, other_members=(member("module-4"),))
+    larger = msgspec.structs.replace(host, other_members=(make_domain_member("module-4"),))
     changes = (AddDomainKey(), AddOperator(LINK.operator), host, larger, AddMember(joining))
-    assert [get_required_format_level(approve_request(parties.request(change), *PEOPLE)) for change in changes] == [
+    assert [
+        get_required_format_level(approve_request(parties.make_change_request(change), *PEOPLE)) for change in changes
+    ] == [
         1,
         2,
         2,
@@ -357,11 +378,11 @@ def test_older_processes_are_asked_before_a_host_is_added(parties: Parties) -> N
     ]
 
 
-def test_older_processes_are_asked_before_domain_keys_are_in_a_device(parties: Parties) -> None:
+def test_domain_keys_in_a_device_require_format_level_2(parties: Parties) -> None:
     """They refuse the longer sealing key, in whatever request."""
-    joining = member("module-3")
+    joining = make_domain_member("module-3")
     inside = msgspec.structs.replace(
         joining, sealing=joining.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11
     )
     for change in (AddMember(inside), RecoverDomain((inside,))):
-        assert get_required_format_level(approve_request(parties.request(change), *PEOPLE)) == 2
+        assert get_required_format_level(approve_request(parties.make_change_request(change), *PEOPLE)) == 2

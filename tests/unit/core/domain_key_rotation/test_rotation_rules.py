@@ -25,13 +25,13 @@ from keystead.identifiers import DomainKeyId
 from tests.simulators.modules import ModuleDomain
 
 NOW = 1_000_000
-NEEDS_NONE = frozenset[DomainKeyId]()
+NO_DOMAIN_KEYS = frozenset[DomainKeyId]()
 
 
 @pytest.fixture(scope="module")
 def states() -> dict[str, DomainState]:
     """Return the domain before the rotation, with the new key, with the old one retired, and without the old one."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     before = domain.state
     domain.install(domain.propose(AddDomainKey()))
     added = domain.state
@@ -40,7 +40,7 @@ def states() -> dict[str, DomainState]:
     return {"before": before, "added": added, "retired": domain.state, "dropped": dropped}
 
 
-def rotation(state: DomainState, stage: RotationStage) -> Rotation:
+def make_rotation(state: DomainState, stage: RotationStage) -> Rotation:
     """Return a rotation at a stage, which replaces all domain keys of a state."""
     return Rotation(number=1, cause=RotationCause.ORDER, begun=1, old=(state.newest_key_id,), stage=stage)
 
@@ -50,7 +50,7 @@ def test_only_transitions_in_the_table_are_allowed(
     states: dict[str, DomainState], stage: RotationStage, event: RotationEvent
 ) -> None:
     """Other events are refused, and finished rotations never change."""
-    before = rotation(states["before"], stage)
+    before = make_rotation(states["before"], stage)
     if (stage, event) in TRANSITIONS:
         assert before.apply_event(event) == replace(before, stage=TRANSITIONS[stage, event])
         assert stage not in FINAL_STAGES
@@ -64,10 +64,10 @@ def test_every_stage_is_reachable_and_can_finish() -> None:
     reached = set(TRANSITIONS.values()) | {RotationStage.PLANNED}
     assert reached == set(RotationStage)
     for stage in set(RotationStage) - FINAL_STAGES:
-        assert _ends(stage)
+        assert _can_reach_final_stage(stage)
 
 
-def _ends(stage: RotationStage) -> bool:
+def _can_reach_final_stage(stage: RotationStage) -> bool:
     seen, following = set[RotationStage](), {stage}
     while following - seen:
         seen |= following
@@ -75,7 +75,7 @@ def _ends(stage: RotationStage) -> bool:
     return not seen.isdisjoint(FINAL_STAGES)
 
 
-MATRIX = {
+EVENT_BY_STAGE_AND_STATE = {
     (RotationStage.PLANNED, "before"): None,
     (RotationStage.PLANNED, "added"): RotationEvent.INSTALLED_EVERYWHERE,
     (RotationStage.RESEALING, "added"): None,
@@ -88,12 +88,15 @@ MATRIX = {
 }
 
 
-@pytest.mark.parametrize(("stage", "name"), list(MATRIX))
+@pytest.mark.parametrize(("stage", "name"), list(EVENT_BY_STAGE_AND_STATE))
 def test_the_installed_state_advances_a_rotation(
     states: dict[str, DomainState], stage: RotationStage, name: str
 ) -> None:
     """The key counts as added, retired or dropped once all members have that state."""
-    assert detect_rotation_event(rotation(states["before"], stage), states[name]) is MATRIX[stage, name]
+    assert (
+        detect_rotation_event(make_rotation(states["before"], stage), states[name])
+        is EVENT_BY_STAGE_AND_STATE[stage, name]
+    )
 
 
 @pytest.mark.parametrize(
@@ -116,21 +119,28 @@ def test_age_and_operations_trigger_a_rotation(
 
 def test_no_domain_key_is_dropped_that_a_replica_may_need(states: dict[str, DomainState]) -> None:
     """The replica may take over the database, with records from before their rewrap."""
-    (reason,) = list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW, ["standby-2"])
+    (reason,) = list_reasons_to_keep_old_keys(
+        _make_rotation_ready_for_drop(states), states["retired"], 0, [NO_DOMAIN_KEYS], NOW, ["standby-2"]
+    )
     assert "standby-2" in reason
 
 
 def test_a_drop_without_obstacles(states: dict[str, DomainState]) -> None:
     """All keys are rewrapped, the retirement period is over, and a newer backup exists."""
-    assert list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW) == ()
+    assert (
+        list_reasons_to_keep_old_keys(
+            _make_rotation_ready_for_drop(states), states["retired"], 0, [NO_DOMAIN_KEYS], NOW
+        )
+        == ()
+    )
 
 
 @pytest.mark.parametrize(
     ("changed", "live", "backups", "now", "words"),
     [
-        ({"stage": RotationStage.RESEALED}, 0, [NEEDS_NONE], NOW - 1, "must be rewrapped"),
-        ({}, 3, [NEEDS_NONE], NOW, "3 keys still depend"),
-        ({}, 0, [NEEDS_NONE], NOW - 1, "retired for 1 s more"),
+        ({"stage": RotationStage.RESEALED}, 0, [NO_DOMAIN_KEYS], NOW - 1, "must be rewrapped"),
+        ({}, 3, [NO_DOMAIN_KEYS], NOW, "3 keys still depend"),
+        ({}, 0, [NO_DOMAIN_KEYS], NOW - 1, "retired for 1 s more"),
         ({}, 0, [], NOW, "there is no backup"),
     ],
 )
@@ -143,18 +153,22 @@ def test_each_missing_condition_is_an_obstacle(
     words: str,
 ) -> None:
     """Each one is reported in words."""
-    (told,) = list_reasons_to_keep_old_keys(replace(_ready(states), **changed), states["retired"], live, backups, now)
+    (told,) = list_reasons_to_keep_old_keys(
+        replace(_make_rotation_ready_for_drop(states), **changed), states["retired"], live, backups, now
+    )
     assert words in told
 
 
 def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, DomainState]) -> None:
     """It started after the last rewrap by the clock, but contains earlier records."""
     old, new = states["before"].newest_key_id, states["added"].newest_key_id
-    (told,) = list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [frozenset({old, new})], NOW)
+    (told,) = list_reasons_to_keep_old_keys(
+        _make_rotation_ready_for_drop(states), states["retired"], 0, [frozenset({old, new})], NOW
+    )
     assert "does not need the old domain keys" in told
     assert (
         list_reasons_to_keep_old_keys(
-            _ready(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW
+            _make_rotation_ready_for_drop(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW
         )
         == ()
     )
@@ -162,7 +176,7 @@ def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, 
 
 def test_only_the_backup_can_be_waived(states: dict[str, DomainState]) -> None:
     """Records that still need the old key remain an obstacle."""
-    waived = replace(_ready(states), waived=True)
+    waived = replace(_make_rotation_ready_for_drop(states), waived=True)
     assert list_reasons_to_keep_old_keys(waived, states["retired"], 0, [], NOW) == ()
     assert len(list_reasons_to_keep_old_keys(waived, states["retired"], 1, [], NOW)) == 1
 
@@ -176,7 +190,7 @@ def test_retired_and_dropped_domain_keys_are_found(states: dict[str, DomainState
     assert find_dropped_domain_keys(states["before"], states["added"]) == set()
 
 
-def _ready(states: dict[str, DomainState]) -> Rotation:
+def _make_rotation_ready_for_drop(states: dict[str, DomainState]) -> Rotation:
     retirement = states["retired"].parameters.retirement_ms
-    moved = rotation(states["before"], RotationStage.RETIRED)
+    moved = make_rotation(states["before"], RotationStage.RETIRED)
     return replace(moved, retired=NOW - retirement, rewrapped=5, last_rewrap=NOW - 50_000)

@@ -11,7 +11,7 @@ IAM = "arn:aws:iam::111122223333:"
 ADA = Identity(f"{IAM}user/ada", "AIDAADA", ("{}",), policy_names=("read",), keys=(LongTermKey("AKIA1", b""),))
 POLICY = ManagedPolicy(f"{IAM}policy/sign", "ANPASIGN", (PolicyVersion(1, "{}", 1),), 1, 1)
 BEFORE = IdentityStore((ADA,), policies=(POLICY,))
-NOT_COMPARED = {
+IGNORED_FIELDS = {
     # compared part by part
     *("identities", "issuers", "policies", "keys", "policy_names", "managed", "certificates"),
     # never change, or follow from others
@@ -19,13 +19,13 @@ NOT_COMPARED = {
 }
 
 
-def test_no_member_is_forgotten() -> None:
+def test_every_field_of_the_identity_store_is_audited() -> None:
     """A new member of the register has to be named in the trail."""
     fields = {field for kind in AUDITED_FIELDS for field in kind.__struct_fields__}
-    assert fields - NOT_COMPARED == {member for names in AUDITED_FIELDS.values() for member in names}
+    assert fields - IGNORED_FIELDS == {member for names in AUDITED_FIELDS.values() for member in names}
 
 
-def test_parts_are_named_with_what_became_of_them() -> None:
+def test_changed_access_keys_and_policies_are_listed_individually() -> None:
     """Access keys by their ids, inline policies by name, managed ones by ARN."""
     keys = (LongTermKey("AKIA1", b"", active=False), LongTermKey("AKIA2", b""))
     after = replace(ADA, policies=('{"a":1}', "{}"), policy_names=("read", "own"), keys=keys, managed=(POLICY.arn,))
@@ -39,7 +39,7 @@ def test_parts_are_named_with_what_became_of_them() -> None:
     assert describe_differences(BEFORE, replace(BEFORE, identities=())) == {ADA.arn: {"change": "deleted"}}
 
 
-def test_others_are_named_by_their_members() -> None:
+def test_other_changes_are_listed_by_field_name() -> None:
     """Former names are there too."""
     after = replace(BEFORE, policies=(replace(POLICY, tags={"team": "red"}),), holders=TrustedAuthenticationServices(2))
     moved = replace(ADA, arn=f"{IAM}user/eve", boundary="{}")

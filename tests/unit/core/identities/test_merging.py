@@ -19,7 +19,7 @@ from keystead.identifiers import OperatorId
 IAM = "arn:aws:iam::111122223333:"
 
 
-def write_policy(*effects_and_actions):
+def make_policy_json(*effects_and_actions):
     statements = [
         {"Sid": f"S{index}", "Effect": text.split()[0], "Action": text.split()[1], "Resource": "*"}
         for index, text in enumerate(effects_and_actions)
@@ -32,22 +32,25 @@ def read_policy(text):
     return {f"{statement['Effect']} {statement['Action']}" for statement in json.loads(text)["Statement"]}
 
 
-BROAD = write_policy("Allow kms:Encrypt", "Allow kms:Decrypt", "Allow kms:Sign")
-NARROWED = write_policy("Allow kms:Encrypt", "Allow kms:Sign")
-GUARDED = write_policy("Allow kms:Encrypt", "Allow kms:Decrypt", "Deny kms:CreateGrant")
+BROAD_POLICY = make_policy_json("Allow kms:Encrypt", "Allow kms:Decrypt", "Allow kms:Sign")
+NARROWED_POLICY = make_policy_json("Allow kms:Encrypt", "Allow kms:Sign")
+POLICY_WITH_DENY = make_policy_json("Allow kms:Encrypt", "Allow kms:Decrypt", "Deny kms:CreateGrant")
 INTERSECTION = {"Allow kms:Encrypt", "Deny kms:CreateGrant"}
 ROOT = Identity(f"{IAM}root", "111122223333")
-POLICY = ManagedPolicy(f"{IAM}policy/use", "ANPAUSE", (PolicyVersion(1, GUARDED, 1),), 1, 1)
+POLICY = ManagedPolicy(f"{IAM}policy/use", "ANPAUSE", (PolicyVersion(1, POLICY_WITH_DENY, 1),), 1, 1)
 KEY = LongTermKey("AKIAADA", b"secret")
-ADA = Identity(f"{IAM}user/ada", "AIDAADA", (BROAD,), policy_names=("use",), keys=(KEY,), managed=(POLICY.arn,))
+ADA = Identity(f"{IAM}user/ada", "AIDAADA", (BROAD_POLICY,), policy_names=("use",), keys=(KEY,), managed=(POLICY.arn,))
 OLD_CERTIFICATE, NEW_CERTIFICATE = ClientCertificate(b"old", 9), ClientCertificate(b"new", 9)
 ADA = replace(ADA, certificates=(OLD_CERTIFICATE,))
 ISSUER_KEYS = tuple(IssuerKey(name, "RS256", name.encode()) for name in "123")
 ISSUER = Issuer(name="login", url="https://login", audiences=("keys",), keys=ISSUER_KEYS)
 SEALING_KEYS = (SealingKey(1, bytes(32)),)
-EMPTY = IdentityStore((), SEALING_KEYS, SEALING_KEYS)
+EMPTY_STORE = IdentityStore((), SEALING_KEYS, SEALING_KEYS)
 BASE = record_change_in_history(
-    EMPTY, replace(EMPTY, identities=(ROOT, ADA), policies=(POLICY,), issuers=(ISSUER,)), OperatorId(bytes(16)), 1
+    EMPTY_STORE,
+    replace(EMPTY_STORE, identities=(ROOT, ADA), policies=(POLICY,), issuers=(ISSUER,)),
+    OperatorId(bytes(16)),
+    1,
 )
 
 
@@ -77,9 +80,9 @@ def test_every_field_of_the_store_is_merged():
         {"keys": ()},
         {"keys": (replace(KEY, active=False),)},
         {"policies": (), "policy_names": ()},
-        {"policies": (NARROWED,)},
+        {"policies": (NARROWED_POLICY,)},
         {"managed": ()},
-        {"boundary": NARROWED},
+        {"boundary": NARROWED_POLICY},
     ],
 )
 def test_changes_of_different_fields_of_one_user_are_both_kept(revocation):
@@ -106,11 +109,13 @@ def test_a_deletion_wins_over_a_change():
 
 
 def test_a_policy_that_both_sides_changed_has_their_shared_allows_and_all_denials():
-    stored, conflicts = merge(change_ada(policies=(NARROWED,)), change_ada(policies=(GUARDED,)))
+    stored, conflicts = merge(change_ada(policies=(NARROWED_POLICY,)), change_ada(policies=(POLICY_WITH_DENY,)))
     assert (read_policy(stored.identities[1].inline_policies["use"]), conflicts) == (INTERSECTION, (ADA.arn,))
-    stored, _ = merge(change_ada(boundary=NARROWED), change_ada(boundary=POLICY.arn))
+    stored, _ = merge(change_ada(boundary=NARROWED_POLICY), change_ada(boundary=POLICY.arn))
     assert read_policy(stored.identities[1].boundary) == INTERSECTION
-    stored, _ = merge(*[{"identities": (replace(ROOT, policies=(text,)), ADA)} for text in (NARROWED, GUARDED)])
+    stored, _ = merge(
+        *[{"identities": (replace(ROOT, policies=(text,)), ADA)} for text in (NARROWED_POLICY, POLICY_WITH_DENY)]
+    )
     assert [read_policy(text) for text in stored.identities[0].policies] == [INTERSECTION]
 
 
@@ -118,14 +123,17 @@ def test_a_policy_that_both_sides_changed_has_their_shared_allows_and_all_denial
 def test_a_managed_policy_that_both_sides_wrote_gets_a_combined_version(other_id):
     sides = [
         {"policies": (ManagedPolicy(POLICY.arn, unique_id, (PolicyVersion(2, text, 2),), 2, 2),)}
-        for unique_id, text in (("ANPAUSE" if other_id == "ANPAUSE" else "ANPANEW", NARROWED), (other_id, GUARDED))
+        for unique_id, text in (
+            ("ANPAUSE" if other_id == "ANPAUSE" else "ANPANEW", NARROWED_POLICY),
+            (other_id, POLICY_WITH_DENY),
+        )
     ]
     (policy,) = merge(*sides).stored.policies
     assert read_policy(policy.text) == INTERSECTION
 
 
 def test_managed_policies_without_a_shared_statement_become_a_valid_one_without_effect():
-    texts = write_policy("Allow kms:Sign"), write_policy("Allow kms:Verify")
+    texts = make_policy_json("Allow kms:Sign"), make_policy_json("Allow kms:Verify")
     (policy,) = merge(
         *[{"policies": (replace(POLICY, versions=(PolicyVersion(1, text, 2),)),)} for text in texts]
     ).stored.policies
@@ -146,13 +154,13 @@ def test_without_a_history_a_one_sided_attachment_leaves_its_denials():
     assert (ada.managed, read_policy(ada.inline_policies["merged-use"])) == ((), {"Deny kms:CreateGrant"})
 
 
-def test_of_two_users_with_one_name_the_younger_stays():
+def test_the_newer_of_two_users_with_the_same_name_wins():
     sides = [{"identities": (ROOT, ADA, Identity(f"{IAM}user/bob", f"AIDA{time}", created=time))} for time in (5, 6)]
     stored, conflicts = merge(*sides)
     assert ([identity.unique_id for identity in stored.identities[2:]], conflicts) == (["AIDA6"], (f"{IAM}user/bob",))
 
 
-def test_withdrawn_keys_of_an_issuer_and_ended_sessions_stay_so():
+def test_withdrawn_issuer_keys_and_session_revocations_survive_a_merge():
     first = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[1:]),), "ended": (Revocation("AIDAADA", 9),)}
     second = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[:2]),), "ended": (Revocation("AIDAADA", 7),)}
     stored, _ = merge(first, second)

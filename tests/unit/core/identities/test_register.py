@@ -27,15 +27,15 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageE
 ROOT = Identity("arn:aws:iam::123456789012:root", "123456789012")
 ALICE = Identity("arn:aws:iam::123456789012:user/alice", "AIDAALICE", ("{}",), "", {"team": "red"})
 APP = Identity("arn:aws:iam::123456789012:role/app", "AROAAPP")
-REGISTER: Identities = (ROOT, ALICE, APP)
+IDENTITIES: Identities = (ROOT, ALICE, APP)
 KEY = AccessKey("AKIAONE", b"secret")
 
 
 @pytest.mark.parametrize("key", ["payments", "alias/", "arn:aws:iam::123456789012:user/alice", "1234"])
-def test_a_default_key_has_the_form_of_one(key: str) -> None:
+def test_a_default_key_must_be_a_valid_key_reference(key: str) -> None:
     """A typing error shows at once, not with the first request."""
     with pytest.raises(UsageError, match="cannot be a default key"):
-        put_identity(REGISTER, replace(ALICE, default_key=key))
+        put_identity(IDENTITIES, replace(ALICE, default_key=key))
 
 
 @pytest.mark.parametrize(
@@ -72,9 +72,9 @@ def test_other_arns_are_not_identities(name: str) -> None:
 
 def test_a_name_without_arn_belongs_to_the_first_account() -> None:
     """That of the installation's own root user."""
-    assert expand_to_arn(REGISTER, "user/alice") == ALICE.arn
-    assert find_identity(REGISTER, "role/app") is find_identity(REGISTER, APP.arn) is APP
-    for register, name in ((REGISTER, "user/bob"), ((), "root")):
+    assert expand_to_arn(IDENTITIES, "user/alice") == ALICE.arn
+    assert find_identity(IDENTITIES, "role/app") is find_identity(IDENTITIES, APP.arn) is APP
+    for register, name in ((IDENTITIES, "user/bob"), ((), "root")):
         with pytest.raises(NotFoundError):
             find_identity(register, name)
 
@@ -82,7 +82,7 @@ def test_a_name_without_arn_belongs_to_the_first_account() -> None:
 def test_replacing_an_identity_keeps_unique_id_and_access_keys() -> None:
     """Everything else changes."""
     register = put_identity(
-        add_access_key(REGISTER, ALICE.arn, KEY), Identity(ALICE.arn, "AIDAOTHER", tags={"team": "blue"})
+        add_access_key(IDENTITIES, ALICE.arn, KEY), Identity(ALICE.arn, "AIDAOTHER", tags={"team": "blue"})
     )
     assert register == (
         ROOT,
@@ -93,7 +93,7 @@ def test_replacing_an_identity_keeps_unique_id_and_access_keys() -> None:
 
 def test_access_keys_can_be_rotated() -> None:
     """There can be two at a time."""
-    register = REGISTER
+    register = IDENTITIES
     for number in range(MAX_ACCESS_KEYS):
         register = add_access_key(register, ALICE.arn, AccessKey(f"AKIA{number}", b"secret"))
     with pytest.raises(ForbiddenError, match="already"):
@@ -107,24 +107,24 @@ def test_access_keys_can_be_rotated() -> None:
 
 def test_the_installations_root_user_cannot_be_removed() -> None:
     """All others can."""
-    assert remove_identity(REGISTER, "user/alice") == (ROOT, APP)
+    assert remove_identity(IDENTITIES, "user/alice") == (ROOT, APP)
     with pytest.raises(ForbiddenError):
-        remove_identity(REGISTER, "root")
+        remove_identity(IDENTITIES, "root")
 
 
 def test_a_root_user_with_policies_cannot_be_removed_before_the_others() -> None:
     """They would lose the limits of the service control policies."""
     other = Identity("arn:aws:iam::210987654321:root", "210987654321", ("{}",))
     bob = Identity("arn:aws:iam::210987654321:user/bob", "AIDABOB")
-    register = put_identity(put_identity(REGISTER, other), bob)
+    register = put_identity(put_identity(IDENTITIES, other), bob)
     assert index_account_policies(register) == {ROOT.account: (), other.account: ("{}",)}
     with pytest.raises(ForbiddenError, match="apply to other principals"):
         remove_identity(register, other.arn)
-    assert remove_identity(remove_identity(register, bob.arn), other.arn) == REGISTER
-    assert remove_identity(put_identity(register, replace(other, policies=())), other.arn) == (*REGISTER, bob)
+    assert remove_identity(remove_identity(register, bob.arn), other.arn) == IDENTITIES
+    assert remove_identity(put_identity(register, replace(other, policies=())), other.arn) == (*IDENTITIES, bob)
 
 
-WRONG: dict[str, Identity] = {
+INVALID_IDENTITIES: dict[str, Identity] = {
     "a boundary of a root user": Identity(ROOT.arn, ROOT.unique_id, (), "{}"),
     "tags of a root user": Identity(ROOT.arn, ROOT.unique_id, tags={"team": "red"}),
     "long policies": Identity(ALICE.arn, "AIDAALICE", ("x" * MAX_TOTAL_POLICY_BYTES,), "x"),
@@ -141,11 +141,11 @@ def test_attachments_up_to_the_limits_are_accepted() -> None:
     """Tags as in AWS IAM, and policies that fit in each request."""
     tags = {f"{number:0{MAX_TAG_KEY_CHARACTERS}}": "x" * MAX_TAG_VALUE_CHARACTERS for number in range(MAX_TAGS)}
     full = Identity(ALICE.arn, ALICE.unique_id, ("x" * (MAX_TOTAL_POLICY_BYTES - 1),), "x", tags)
-    assert find_identity(put_identity(REGISTER, full), ALICE.arn) == full
+    assert find_identity(put_identity(IDENTITIES, full), ALICE.arn) == full
 
 
-@pytest.mark.parametrize("identity", WRONG.values(), ids=WRONG)
+@pytest.mark.parametrize("identity", INVALID_IDENTITIES.values(), ids=INVALID_IDENTITIES)
 def test_invalid_attachments_are_refused(identity: Identity) -> None:
     """The register does not change."""
     with pytest.raises(OperatorError):
-        put_identity(REGISTER, identity)
+        put_identity(IDENTITIES, identity)

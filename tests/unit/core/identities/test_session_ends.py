@@ -7,12 +7,12 @@ from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revoca
 from keystead.core.identities.session import StsSession
 
 NOW = 1_700_000_000_000
-REGISTER = (
+IDENTITIES = (
     Identity("arn:aws:iam::123456789012:user/alice", "AIDAALICE", keys=(AccessKey("AKIAALICE", b""),)),
     Identity("arn:aws:iam::123456789012:role/app", "AROAAPP"),
     Identity("arn:aws:iam::123456789012:role/deploy", "AROADEPLOY"),
 )
-CHAINED = {
+CHAINED_SESSION_FIELDS = {
     "key": AccessKey("ASIASECOND", b""),
     "arn": "arn:aws:iam::123456789012:role/deploy",
     "unique_id": "AROADEPLOY",
@@ -26,34 +26,34 @@ CHAINED = {
 """A session of a role, made with one of another role, which a user took with her access key."""
 
 
-def has_ended(ended=(), register=REGISTER, **members):
+def is_session_revoked(ended=(), register=IDENTITIES, **members):
     """Whether the session has ended, given what the register says."""
     keys = [key.id for identity in register for key in identity.keys]
     return RevocationChecker({*keys, *[identity.unique_id for identity in register]}, ended).is_revoked(
-        StsSession(**(CHAINED | members))
+        StsSession(**(CHAINED_SESSION_FIELDS | members))
     )
 
 
 @pytest.mark.parametrize("name", ["AKIAALICE", "AROADEPLOY", "AROAAPP", "ASIASECOND"])
-def test_each_name_in_its_past_ends_a_session_that_began_before(name):
+def test_revoking_any_name_in_the_chain_revokes_an_earlier_session(name):
     """The first login counts: whoever takes the same role again within a chain does not escape."""
-    assert not has_ended()
-    assert has_ended((Revocation(name, NOW - 999),))
-    assert not has_ended((Revocation(name, NOW - 1_000),))
-    assert not has_ended((Revocation("AROAOTHER", NOW),))
+    assert not is_session_revoked()
+    assert is_session_revoked((Revocation(name, NOW - 999),))
+    assert not is_session_revoked((Revocation(name, NOW - 1_000),))
+    assert not is_session_revoked((Revocation("AROAOTHER", NOW),))
 
 
 @pytest.mark.parametrize("gone", [0, 1])
-def test_a_session_ends_with_whom_it_came_from(gone):
+def test_a_session_is_revoked_when_an_identity_in_its_chain_is_removed(gone):
     """With the user or her access key, and with a role in its chain."""
-    assert has_ended(register=REGISTER[:gone] + REGISTER[gone + 1 :])
+    assert is_session_revoked(register=IDENTITIES[:gone] + IDENTITIES[gone + 1 :])
 
 
 def test_a_session_that_an_operator_opened_needs_no_access_key():
-    assert not has_ended(origin="", first=0, chain=())
+    assert not is_session_revoked(origin="", first=0, chain=())
 
 
-def test_the_latest_end_counts_and_is_forgotten_when_no_session_is_left():
+def test_the_latest_revocation_applies_and_is_pruned_when_no_session_is_left():
     ended = add_revocation(add_revocation((), "AKIAALICE", NOW, NOW), "AKIAALICE", NOW - 5, NOW)
     assert ended == (Revocation("AKIAALICE", NOW),)
     assert add_revocation(ended, "AROAAPP", NOW, NOW + MAX_SESSION_DURATION_MS - 1) == (

@@ -20,13 +20,13 @@ GITHUB = "token.actions.githubusercontent.com"
 PROVIDER = {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{GITHUB}"}
 
 
-def written(**members):
+def make_trust_policy(**members):
     """Return a trust policy of one statement, in which alice may take the role unless ``members`` say otherwise."""
     statement = {"Effect": "Allow", "Principal": {"AWS": ALICE}, "Action": "sts:AssumeRole"} | members
     return json.dumps({"Version": "2012-10-17", "Statement": statement})
 
 
-def for_token(subject, operator="StringLike", **audience):
+def make_web_identity_statement(subject, operator="StringLike", **audience):
     """Return a statement that admits tokens with this subject."""
     conditions = {operator: {f"{GITHUB}:sub": subject}}
     for one, value in (audience or {"StringEquals": "keystead"}).items():
@@ -34,7 +34,7 @@ def for_token(subject, operator="StringLike", **audience):
     return {"Principal": PROVIDER, "Action": "sts:AssumeRoleWithWebIdentity", "Condition": conditions}
 
 
-def admits(stored, unique_id, arn=ALICE):
+def can_assume_role(stored, unique_id, arn=ALICE):
     """Whether a user with this id, who has no other policies, may take the role."""
     asked = EvaluationRequest(
         principal=build_principal(arn, unique_id=unique_id),
@@ -45,11 +45,11 @@ def admits(stored, unique_id, arn=ALICE):
     return isinstance(evaluate(asked, compile_trust_policy(stored), ()), Allow)
 
 
-def test_whoever_gets_the_name_of_a_former_user_cannot_take_his_roles():
-    stored = prepare_trust_policy(written(), NAMES)
-    assert admits(stored, "AIDAALICEALICEALICE")
-    assert not admits(stored, "AIDAANOTHERANOTHER")
-    assert render_trust_policy(stored, NAMES) == written()
+def test_a_new_user_with_a_former_users_name_cannot_assume_that_users_roles():
+    stored = prepare_trust_policy(make_trust_policy(), NAMES)
+    assert can_assume_role(stored, "AIDAALICEALICEALICE")
+    assert not can_assume_role(stored, "AIDAANOTHERANOTHER")
+    assert render_trust_policy(stored, NAMES) == make_trust_policy()
     assert "AIDAALICEALICEALICE" in render_trust_policy(stored, PrincipalNameIndex(()))
 
 
@@ -59,11 +59,11 @@ def test_whoever_gets_the_name_of_a_former_user_cannot_take_his_roles():
         {"Condition": {"StringEquals": {"sts:ExternalId": "7", "aws:RequestTag/team": "red"}}},
         {"Condition": {"Bool": {"aws:MultiFactorAuthPresent": "true"}}, "Action": ["sts:AssumeRole", "sts:TagSession"]},
         {"Principal": {"AWS": ACCOUNT}, "Condition": {"StringLike": {"sts:RoleSessionName": "${aws:username}"}}},
-        for_token("repo:acme/app:ref:refs/heads/main"),
+        make_web_identity_statement("repo:acme/app:ref:refs/heads/main"),
     ],
 )
 def test_valid_policies_are_accepted(members):
-    assert prepare_trust_policy(written(**members), NAMES)
+    assert prepare_trust_policy(make_trust_policy(**members), NAMES)
 
 
 @pytest.mark.parametrize(
@@ -81,12 +81,12 @@ def test_valid_policies_are_accepted(members):
         {"Principal": PROVIDER, "Condition": {"StringEquals": {"gitlab.com:sub": "project_path:acme/app"}}},
     ],
 )
-def test_a_policy_that_would_not_do_what_it_says_is_refused(members):
+def test_a_misleading_trust_policy_is_rejected(members):
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        prepare_trust_policy(written(**members), NAMES)
+        prepare_trust_policy(make_trust_policy(**members), NAMES)
 
 
-def test_excepting_principals_is_refused():
+def test_not_principal_is_rejected():
     """Everybody else in the world would be admitted."""
     statement = {"Effect": "Allow", "NotPrincipal": {"AWS": ALICE}, "Action": "sts:AssumeRole"}
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
@@ -108,34 +108,40 @@ def test_excepting_principals_is_refused():
     ],
 )
 def test_a_subject_may_have_wildcards_after_its_organization(subject):
-    assert prepare_trust_policy(written(**for_token(subject)), NAMES)
+    assert prepare_trust_policy(make_trust_policy(**make_web_identity_statement(subject)), NAMES)
 
 
 @pytest.mark.parametrize(
     "members",
     [
         *map(
-            for_token,
+            make_web_identity_statement,
             ["*", "repo:*", "repo:acme*", "repo:acme@*/*", "repo:acm?/app", "repo:*/app", "1234|*", "${aws:username}"],
         ),
-        *map(for_token, ["system:serviceaccount:*", "system:serviceaccount:shop*", "system:serviceaccount:*:payments"]),
-        for_token(["repo:acme/*", "repo:acme*"]),
+        *map(
+            make_web_identity_statement,
+            ["system:serviceaccount:*", "system:serviceaccount:shop*", "system:serviceaccount:*:payments"],
+        ),
+        make_web_identity_statement(["repo:acme/*", "repo:acme*"]),
         *[
-            for_token("repo:acme/app", operator)
+            make_web_identity_statement("repo:acme/app", operator)
             for operator in ("StringEqualsIfExists", "ForAllValues:StringEquals", "StringNotEquals")
         ],
-        for_token("repo:acme/*", StringLike="*"),
-        for_token("repo:acme/*", StringEqualsIfExists="keystead"),
-        for_token("repo:acme/*", Null="false"),
-        {**for_token("repo:acme/*"), "Condition": {}},
-        {**for_token("repo:acme/*"), "Principal": {"Federated": [PROVIDER["Federated"], f"{PROVIDER['Federated']}/b"]}},
+        make_web_identity_statement("repo:acme/*", StringLike="*"),
+        make_web_identity_statement("repo:acme/*", StringEqualsIfExists="keystead"),
+        make_web_identity_statement("repo:acme/*", Null="false"),
+        {**make_web_identity_statement("repo:acme/*"), "Condition": {}},
+        {
+            **make_web_identity_statement("repo:acme/*"),
+            "Principal": {"Federated": [PROVIDER["Federated"], f"{PROVIDER['Federated']}/b"]},
+        },
     ],
 )
 def test_a_policy_that_admits_tokens_of_strangers_is_refused(members):
     """Everybody can have a token of a public provider, and an organization whose name begins like another one."""
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        prepare_trust_policy(written(**members), NAMES)
+        prepare_trust_policy(make_trust_policy(**members), NAMES)
 
 
-def test_a_statement_may_deny_tokens_as_it_likes():
-    assert prepare_trust_policy(written(**for_token("*") | {"Effect": "Deny"}), NAMES)
+def test_deny_statements_for_tokens_are_not_restricted():
+    assert prepare_trust_policy(make_trust_policy(**make_web_identity_statement("*") | {"Effect": "Deny"}), NAMES)

@@ -9,7 +9,7 @@ from keystead.core.identities.issuers import Issuer, IssuerKey, check_issuer, pa
 from keystead.core.identities.web_tokens import verify_token
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, ServiceError, UsageError
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.simulators.web_tokens import HEADER, forge_hmac_token, key_set, signed_token, unsigned_token
+from tests.simulators.web_tokens import HEADER, forge_hmac_token, make_key_set, make_signed_token, make_unsigned_token
 
 NOW = DEFAULT_TIME_MS // 1000
 CLUSTER = "https://kubernetes.default.svc.cluster.local"
@@ -17,26 +17,26 @@ SUBJECT = "system:serviceaccount:shop:payments"
 CLAIMS = {"iss": CLUSTER, "aud": ["keystead", "other"], "sub": SUBJECT, "iat": NOW, "nbf": NOW, "exp": NOW + 600}
 
 
-def issuer(name, number=1, **members):
+def make_cluster_issuer(name, number=1, **members):
     """Return a cluster with a key of its own."""
-    keys = parse_key_set(json.dumps(key_set(number)).encode())
+    keys = parse_key_set(json.dumps(make_key_set(number)).encode())
     return Issuer(name=name, url=CLUSTER, audiences=("keystead",), keys=keys, **members)
 
 
-SHOP = issuer("shop.example")
+SHOP = make_cluster_issuer("shop.example")
 
 
-def refused(token, issuers=(SHOP,), now=DEFAULT_TIME_MS):
+def get_token_error(token, issuers=(SHOP,), now=DEFAULT_TIME_MS):
     """Return the error that a token is refused with."""
     with pytest.raises(ServiceError) as error:
         verify_token(token, issuers, now)
     return error.value.code, error.value.message
 
 
-def test_a_token_says_who_asks():
+def test_a_token_identifies_the_caller():
     """Its claims are condition keys, but for what has more than one level."""
     more = {"ref": "main", "admin": True, "run": 7, "groups": ["a", "b"], "kubernetes.io": {"namespace": "shop"}}
-    shown = verify_token(signed_token({**CLAIMS, **more}), [SHOP], DEFAULT_TIME_MS)
+    shown = verify_token(make_signed_token({**CLAIMS, **more}), [SHOP], DEFAULT_TIME_MS)
     assert (shown.issuer.name, shown.subject, shown.audience) == ("shop.example", SUBJECT, "keystead")
     found = {name.partition(":")[2]: value for name, value in shown.conditions.items()}
     expected = {"sub": SUBJECT, "aud": "keystead", "ref": "main", "admin": "true", "run": "7", "groups": ("a", "b")}
@@ -44,28 +44,28 @@ def test_a_token_says_who_asks():
     assert found == expected | {"iss": CLUSTER, "iat": str(NOW), "nbf": str(NOW), "exp": str(NOW + 600)}
 
 
-def test_the_keys_tell_two_clusters_apart():
+def test_two_clusters_are_distinguished_by_their_keys():
     """All of them call themselves alike."""
-    both = (issuer("billing.example", 2), SHOP)
-    assert verify_token(signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
-    assert verify_token(signed_token(CLAIMS, number=2), both, DEFAULT_TIME_MS).issuer.name == "billing.example"
-    assert refused(signed_token(CLAIMS, number=3), both)[0] == "InvalidIdentityToken"
+    both = (make_cluster_issuer("billing.example", 2), SHOP)
+    assert verify_token(make_signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
+    assert verify_token(make_signed_token(CLAIMS, number=2), both, DEFAULT_TIME_MS).issuer.name == "billing.example"
+    assert get_token_error(make_signed_token(CLAIMS, number=3), both)[0] == "InvalidIdentityToken"
 
 
-def test_the_fetcher_takes_no_token_from_an_issuer_whose_keys_an_operator_gave():
+def test_the_fetcher_accepts_no_token_from_an_issuer_with_operator_supplied_keys():
     """By saying that its key is that of another issuer with the same URL."""
-    both = (issuer("billing.example", is_fetched=True), SHOP)
-    assert verify_token(signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
+    both = (make_cluster_issuer("billing.example", is_fetched=True), SHOP)
+    assert verify_token(make_signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
 
 
-def test_another_claim_may_say_whom_a_token_is_about():
+def test_another_claim_can_serve_as_the_subject():
     """Then ``sub`` means that one in policies, whatever the token has as ``sub`` or ``SUB``."""
-    by_mail = issuer("shop.example", subject="email")
-    token = signed_token({**CLAIMS, "email": "ada@example.com", "SUB": "eve", "AUD": "eve"})
+    by_mail = make_cluster_issuer("shop.example", subject="email")
+    token = make_signed_token({**CLAIMS, "email": "ada@example.com", "SUB": "eve", "AUD": "eve"})
     shown = verify_token(token, [by_mail], DEFAULT_TIME_MS)
     assert shown.subject == shown.conditions["shop.example:sub"] == "ada@example.com"
     assert shown.conditions["shop.example:aud"] == "keystead"
-    assert refused(signed_token(CLAIMS), [by_mail])[0] == "IDPRejectedClaim"
+    assert get_token_error(make_signed_token(CLAIMS), [by_mail])[0] == "IDPRejectedClaim"
 
 
 @pytest.mark.parametrize(
@@ -86,8 +86,8 @@ def test_another_claim_may_say_whom_a_token_is_about():
         ({"https://aws.amazon.com/tags": {"principal_tags": {"team": ["red"]}}}, "IDPRejectedClaim", "session tags"),
     ],
 )
-def test_a_token_must_be_for_here_and_now(changed, code, message):
-    found = refused(signed_token({**CLAIMS, **changed}))
+def test_a_token_needs_the_right_audience_and_validity_period(changed, code, message):
+    found = get_token_error(make_signed_token({**CLAIMS, **changed}))
     assert found[0] == code
     assert message in found[1]
 
@@ -95,44 +95,44 @@ def test_a_token_must_be_for_here_and_now(changed, code, message):
 @pytest.mark.parametrize(
     ("token", "message"),
     [
-        (unsigned_token(CLAIMS), "signature algorithm"),
-        (unsigned_token(CLAIMS, "None"), "signature algorithm"),
-        (unsigned_token(CLAIMS, "RS256"), "does not match any key"),
-        (unsigned_token(CLAIMS, "PS256"), "kid and alg"),
+        (make_unsigned_token(CLAIMS), "signature algorithm"),
+        (make_unsigned_token(CLAIMS, "None"), "signature algorithm"),
+        (make_unsigned_token(CLAIMS, "RS256"), "does not match any key"),
+        (make_unsigned_token(CLAIMS, "PS256"), "kid and alg"),
         (forge_hmac_token(CLAIMS), "signature algorithm"),
-        (signed_token(CLAIMS, {**HEADER, "kid": "2"}), "kid and alg"),
-        (signed_token(CLAIMS, {**HEADER, "crit": ["b64"], "b64": False}), "extensions"),
-        (signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), "unsupported token type"),
-        (signed_token(CLAIMS, {**HEADER, "typ": ["JWT"]}), "unsupported token type"),
-        (signed_token(json.dumps(CLAIMS)[:-1] + ', "sub": "system:admin"}'), "duplicate member names"),
-        (signed_token(json.dumps(CLAIMS)[:-1] + ', "a": NaN}'), "not JSON"),
-        (signed_token("[" * 9_000), "not JSON"),
-        (signed_token("[]"), "must be JSON objects"),
-        (signed_token(CLAIMS) + ".", "three parts"),
-        (signed_token(CLAIMS) + "=", "base64url"),
-        (signed_token(CLAIMS).replace(".", "\n."), "base64url"),
+        (make_signed_token(CLAIMS, {**HEADER, "kid": "2"}), "kid and alg"),
+        (make_signed_token(CLAIMS, {**HEADER, "crit": ["b64"], "b64": False}), "extensions"),
+        (make_signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), "unsupported token type"),
+        (make_signed_token(CLAIMS, {**HEADER, "typ": ["JWT"]}), "unsupported token type"),
+        (make_signed_token(json.dumps(CLAIMS)[:-1] + ', "sub": "system:admin"}'), "duplicate member names"),
+        (make_signed_token(json.dumps(CLAIMS)[:-1] + ', "a": NaN}'), "not JSON"),
+        (make_signed_token("[" * 9_000), "not JSON"),
+        (make_signed_token("[]"), "must be JSON objects"),
+        (make_signed_token(CLAIMS) + ".", "three parts"),
+        (make_signed_token(CLAIMS) + "=", "base64url"),
+        (make_signed_token(CLAIMS).replace(".", "\n."), "base64url"),
         ("", "three parts"),
     ],
 )
 def test_a_token_chooses_nothing_but_the_key(token, message):
     """Neither an algorithm nor another reading of its bytes."""
-    code, found = refused(token)
+    code, found = get_token_error(token)
     assert code == "InvalidIdentityToken"
     assert message in found
 
 
 def test_a_key_set_may_have_other_keys():
     """A key without an id is for tokens without one, or with any."""
-    (key,) = key_set()["keys"]
+    (key,) = make_key_set()["keys"]
     nameless = {name: value for name, value in key.items() if name not in {"kid", "use", "alg"}}
     unusable = {**key, "alg": "RS1"}, {**key, "kid": 1}
     content = json.dumps({"keys": [{**key, "use": "enc"}, {"kty": "new"}, *unusable, nameless]})
     skipped = []
     assert parse_key_set(content.encode(), skipped.append)[0] == IssuerKey("", "RS256", SHOP.keys[0].public)
     assert [text.partition(":")[0] for text in skipped] == ["key 1", "key number 2", "key 1", "key number 4"]
-    assert verify_token(signed_token(CLAIMS, {"alg": "RS256"}), [SHOP], DEFAULT_TIME_MS).subject == SUBJECT
+    assert verify_token(make_signed_token(CLAIMS, {"alg": "RS256"}), [SHOP], DEFAULT_TIME_MS).subject == SUBJECT
     without_id = replace(SHOP, keys=parse_key_set(content.encode()))
-    assert verify_token(signed_token(CLAIMS), [without_id], DEFAULT_TIME_MS).subject == SUBJECT
+    assert verify_token(make_signed_token(CLAIMS), [without_id], DEFAULT_TIME_MS).subject == SUBJECT
 
 
 @pytest.mark.parametrize(
@@ -144,22 +144,22 @@ def test_a_key_set_may_have_other_keys():
         ('{"keys": [], "keys": []}', "duplicate member"),
         ('{"keys": []}', "no key for signatures"),
         ('{"keys": [{"kty": "oct", "k": "AQAB"}]}', "secret key"),
-        (json.dumps(key_set(d="AQAB")), "secret key"),
-        (json.dumps(key_set(kid=1)), "id of a key"),
-        (json.dumps(key_set(kid="line\nbreak")), "id of a key"),
-        (json.dumps(key_set(kid="\ud800")), "valid Unicode"),
-        (json.dumps(key_set(alg="HS256")), "alg member"),
-        (json.dumps({"keys": key_set()["keys"] * 101}), "more than 100 keys"),
+        (json.dumps(make_key_set(d="AQAB")), "secret key"),
+        (json.dumps(make_key_set(kid=1)), "id of a key"),
+        (json.dumps(make_key_set(kid="line\nbreak")), "id of a key"),
+        (json.dumps(make_key_set(kid="\ud800")), "valid Unicode"),
+        (json.dumps(make_key_set(alg="HS256")), "alg member"),
+        (json.dumps({"keys": make_key_set()["keys"] * 101}), "more than 100 keys"),
     ],
 )
-def test_a_file_that_is_no_key_set_is_refused(content, message):
+def test_a_file_that_is_not_a_key_set_is_rejected(content, message):
     with pytest.raises(FormatError, match=message):
         parse_key_set(content.encode())
 
 
 def test_issuers_are_known_by_name():
     """Those of an issuer that is put again are replaced."""
-    other = issuer("a.example", 2)
+    other = make_cluster_issuer("a.example", 2)
     both = put_issuer(put_issuer((), SHOP), other)
     assert both == (other, SHOP)
     changed = replace(SHOP, audiences=("keystead", "keystead-test"))
@@ -167,7 +167,7 @@ def test_issuers_are_known_by_name():
     assert remove_issuer(both, "a.example") == (SHOP,)
     with pytest.raises(NotFoundError):
         remove_issuer(both, "b.example")
-    many = tuple([issuer(f"{number}.example") for number in range(100)])
+    many = tuple([make_cluster_issuer(f"{number}.example") for number in range(100)])
     with pytest.raises(ForbiddenError):
         put_issuer(many, SHOP)
 
@@ -216,32 +216,35 @@ def test_an_issuer_that_no_policy_could_name_is_refused(changed):
 
 
 def test_whitespace_around_a_token_is_ignored():
-    assert verify_token(f" \t{signed_token(CLAIMS)}\r\n", [SHOP], DEFAULT_TIME_MS).subject == SUBJECT
+    assert verify_token(f" \t{make_signed_token(CLAIMS)}\r\n", [SHOP], DEFAULT_TIME_MS).subject == SUBJECT
 
 
 @pytest.mark.parametrize("kind", ["at+jwt", "application/AT+JWT"])
 def test_access_tokens_need_the_operators_consent(kind):
-    token, allowing = signed_token(CLAIMS, {**HEADER, "typ": kind}), [replace(SHOP, accepts_access_tokens=True)]
-    assert "--accept-access-tokens" in refused(token)[1]
+    token, allowing = make_signed_token(CLAIMS, {**HEADER, "typ": kind}), [replace(SHOP, accepts_access_tokens=True)]
+    assert "--accept-access-tokens" in get_token_error(token)[1]
     assert verify_token(token, allowing, DEFAULT_TIME_MS).subject == SUBJECT
-    assert "unsupported token type" in refused(signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), allowing)[1]
+    assert (
+        "unsupported token type"
+        in get_token_error(make_signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), allowing)[1]
+    )
 
 
 @pytest.mark.parametrize("algorithm", ["RS384", "RS512", "PS256", "PS384", "PS512"])
 def test_an_rsa_key_verifies_other_algorithms_only_if_it_names_none(algorithm):
-    content, token = key_set(), signed_token(CLAIMS, {**HEADER, "alg": algorithm})
+    content, token = make_key_set(), make_signed_token(CLAIMS, {**HEADER, "alg": algorithm})
     del content["keys"][0]["alg"]
     unnamed = replace(SHOP, keys=parse_key_set(json.dumps(content).encode()))
     assert verify_token(token, [unnamed], DEFAULT_TIME_MS).subject == SUBJECT
-    assert "kid and alg" in refused(token)[1]
-    assert "signature algorithm" in refused(forge_hmac_token(CLAIMS), [unnamed])[1]
+    assert "kid and alg" in get_token_error(token)[1]
+    assert "signature algorithm" in get_token_error(forge_hmac_token(CLAIMS), [unnamed])[1]
 
 
 def test_padded_parameters_and_the_key_use_of_spiffe_are_accepted():
-    content = key_set(use="jwt-svid", n=key_set()["keys"][0]["n"] + "==")
+    content = make_key_set(use="jwt-svid", n=make_key_set()["keys"][0]["n"] + "==")
     assert parse_key_set(json.dumps(content).encode()) == SHOP.keys
 
 
 def test_a_claim_in_another_letter_case_cannot_pass_for_a_membership_claim():
-    token = signed_token({**CLAIMS, "groups": ["sales"], "Groups": "payments"})
-    assert refused(token, [replace(SHOP, membership_claims=("groups",))])[0] == "IDPRejectedClaim"
+    token = make_signed_token({**CLAIMS, "groups": ["sales"], "Groups": "payments"})
+    assert get_token_error(token, [replace(SHOP, membership_claims=("groups",))])[0] == "IDPRejectedClaim"

@@ -19,7 +19,7 @@ ISSUER = Issuer(
 UUID = "{11111111-2222-3333-4444-555555555555}"
 
 
-def write_policy(operator, claim, value, *, audience="keys", **members):
+def make_trust_policy(operator, claim, value, *, audience="keys", **members):
     conditions = {"StringLike": {f"{NAME}:aud": audience}} if audience else {}
     conditions.setdefault(operator, {})[f"{NAME}:{claim}"] = value
     statement = {
@@ -48,9 +48,11 @@ def find_refusal(policy, issuer=ISSUER):
     ],
 )
 def test_an_exact_membership_claim_replaces_the_subject_only_if_it_is_declared(condition):
-    assert find_refusal(write_policy(*condition)) == ""
-    assert "--membership-claim" in find_refusal(write_policy(*condition), replace(ISSUER, membership_claims=()))
-    assert "--membership-claim" in find_refusal(write_policy(*condition), replace(ISSUER, name="other.example.com"))
+    assert find_refusal(make_trust_policy(*condition)) == ""
+    assert "--membership-claim" in find_refusal(make_trust_policy(*condition), replace(ISSUER, membership_claims=()))
+    assert "--membership-claim" in find_refusal(
+        make_trust_policy(*condition), replace(ISSUER, name="other.example.com")
+    )
 
 
 @pytest.mark.parametrize(
@@ -70,12 +72,14 @@ def test_an_exact_membership_claim_replaces_the_subject_only_if_it_is_declared(c
     ],
 )
 def test_conditions_that_a_stranger_can_satisfy_do_not_replace_the_subject(condition):
-    assert f"require an exact value of {NAME}:groups" in find_refusal(write_policy(*condition))
+    assert f"require an exact value of {NAME}:groups" in find_refusal(make_trust_policy(*condition))
 
 
 @pytest.mark.parametrize("audience", ["", "k*"])
 def test_a_membership_claim_does_not_replace_the_audience(audience):
-    assert "for any audience" in find_refusal(write_policy("StringEquals", "groups", "payments", audience=audience))
+    assert "for any audience" in find_refusal(
+        make_trust_policy("StringEquals", "groups", "payments", audience=audience)
+    )
 
 
 @pytest.mark.parametrize(
@@ -106,7 +110,7 @@ def test_claims_that_prove_nothing_cannot_be_declared(url, claim, advice):
     ],
 )
 def test_narrow_subject_patterns_are_accepted(pattern):
-    assert find_refusal(write_policy("StringLike", "sub", pattern)) == ""
+    assert find_refusal(make_trust_policy("StringLike", "sub", pattern)) == ""
 
 
 @pytest.mark.parametrize(
@@ -127,7 +131,7 @@ def test_narrow_subject_patterns_are_accepted(pattern):
     ],
 )
 def test_the_refusal_of_a_wide_pattern_shows_a_safe_form(pattern, safe_form):
-    message = find_refusal(write_policy("StringLike", "sub", pattern, Sid="Builds"))
+    message = find_refusal(make_trust_policy("StringLike", "sub", pattern, Sid="Builds"))
     assert all(part in message for part in ("Builds", pattern, safe_form))
 
 
@@ -143,6 +147,6 @@ def test_the_refusal_of_a_wide_pattern_shows_a_safe_form(pattern, safe_form):
     ],
 )
 def test_a_provider_that_no_token_matches_causes_a_warning(effect, provider, warning):
-    policy = write_policy("StringEquals", "sub", "ada", Effect=effect, Principal={"Federated": provider})
+    policy = make_trust_policy("StringEquals", "sub", "ada", Effect=effect, Principal={"Federated": provider})
     problems = list(find_provider_problems(parse_policy(policy, PolicyKind.TRUST), ACCOUNT, (ISSUER,)))
     assert [warning in problem for problem in problems] == [True] * bool(warning)

@@ -13,9 +13,9 @@ from tests.simulators.key_stores import (
     HSM_STORE_PARAMETERS,
     XKS_STORE_PARAMETERS,
     SimulatedKeyStores,
-    simulated_key_stores,
+    run_simulated_key_stores,
 )
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, START_TIME_MS, SimulatedService, expect_service_error
 
 OTHER_CREDENTIAL = XksProxyAuthenticationCredentialType(access_key_id="B" * 20, raw_secret_access_key="s" * 43)
 OTHER_HSM = {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-z2b3c4d5e6f"}
@@ -30,7 +30,7 @@ def service() -> SimulatedService:
 @pytest.fixture
 def stores(service: SimulatedService) -> Iterator[SimulatedKeyStores]:
     """Its key stores: a connected one of each type."""
-    with simulated_key_stores(service) as stores:
+    with run_simulated_key_stores(service) as stores:
         stores.create(**HSM_STORE_PARAMETERS)
         stores.create(**XKS_STORE_PARAMETERS)
         yield stores
@@ -45,7 +45,7 @@ def find_store(service: SimulatedService, name: str) -> CustomKeyStoresListEntry
 
 def test_requests_to_key_stores_are_measured(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """By what the module wanted, and with the errors."""
-    with refused("CustomKeyStoreNotFoundException"):
+    with expect_service_error("CustomKeyStoreNotFoundException"):
         service.call("ConnectCustomKeyStore", custom_key_store_id="cks-00000000000000000")
     samples = {(sample.metric, *sample.labels): sample for sample in stores.handler.collect_samples()}
     assert sum(samples["keystead_key_store_duration_seconds", "manage"].counts) == 5
@@ -53,7 +53,7 @@ def test_requests_to_key_stores_are_measured(service: SimulatedService, stores: 
     assert errors.value == 1
 
 
-NOT_CREATED: dict[str, tuple[dict[str, Any], str]] = {
+INVALID_CREATION_CASES: dict[str, tuple[dict[str, Any], str]] = {
     "a name in use": (XKS_STORE_PARAMETERS | {"custom_key_store_name": "hsm"}, "CustomKeyStoreNameInUseException"),
     "only a name": ({"custom_key_store_name": "a"}, "ValidationException"),
     "an external one with a password": (
@@ -86,12 +86,12 @@ NOT_CREATED: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("members", "code"), NOT_CREATED.values(), ids=NOT_CREATED)
+@pytest.mark.parametrize(("members", "code"), INVALID_CREATION_CASES.values(), ids=INVALID_CREATION_CASES)
 def test_an_invalid_key_store_is_not_created(
     service: SimulatedService, stores: SimulatedKeyStores, members: dict[str, Any], code: str
 ) -> None:
     """Each mistake has its own error."""
-    with refused(code):
+    with expect_service_error(code):
         service.call("CreateCustomKeyStore", **members)
     assert len(stores.register.stores) == 2
 
@@ -99,22 +99,26 @@ def test_an_invalid_key_store_is_not_created(
 def test_an_account_has_at_most_ten_key_stores(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """Each account has its own quota."""
     for number in range(MAX_KEY_STORES - 2):
-        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(number))
-    with refused("LimitExceededException"):
-        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(MAX_KEY_STORES))
-    service.call("CreateCustomKeyStore", OTHER_ACCOUNT, **XKS_STORE_PARAMETERS | _at(MAX_KEY_STORES))
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _make_numbered_store_parameters(number))
+    with expect_service_error("LimitExceededException"):
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _make_numbered_store_parameters(MAX_KEY_STORES))
+    service.call(
+        "CreateCustomKeyStore", OTHER_ACCOUNT, **XKS_STORE_PARAMETERS | _make_numbered_store_parameters(MAX_KEY_STORES)
+    )
 
 
 def test_names_are_unique_within_an_account(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """Other accounts may use the same names."""
     service.call(
-        "CreateCustomKeyStore", OTHER_ACCOUNT, **XKS_STORE_PARAMETERS | _at(1) | {"custom_key_store_name": "hsm"}
+        "CreateCustomKeyStore",
+        OTHER_ACCOUNT,
+        **XKS_STORE_PARAMETERS | _make_numbered_store_parameters(1) | {"custom_key_store_name": "hsm"},
     )
     store = find_store(service, "hsm").custom_key_store_id
     service.call("UpdateCustomKeyStore", custom_key_store_id=store, new_custom_key_store_name="hsm")
 
 
-def _at(number: int) -> dict[str, str]:
+def _make_numbered_store_parameters(number: int) -> dict[str, str]:
     return {"custom_key_store_name": str(number), "xks_proxy_uri_path": f"/{number}/kms/xks/v1"}
 
 
@@ -144,11 +148,11 @@ def test_key_stores_are_listed_in_pages(service: SimulatedService, stores: Simul
     service.call("DeleteCustomKeyStore", custom_key_store_id=ids[0])
     assert service.call("DescribeCustomKeyStores", marker=first.next_marker) == rest
     for account, store in ((OTHER_ACCOUNT, ids[0]), (ACCOUNT, "cks-1")):
-        with refused("CustomKeyStoreNotFoundException"):
+        with expect_service_error("CustomKeyStoreNotFoundException"):
             service.call("DescribeCustomKeyStores", account, custom_key_store_id=store)
-    with refused("CustomKeyStoreNotFoundException"):
+    with expect_service_error("CustomKeyStoreNotFoundException"):
         service.call("DescribeCustomKeyStores", custom_key_store_name="nobody")
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         service.call("DescribeCustomKeyStores", custom_key_store_name="hsm", custom_key_store_id=ids[0])
 
 
@@ -159,7 +163,7 @@ UPDATES: dict[str, tuple[str, dict[str, Any]]] = {
     "the credential": ("external", {"xks_proxy_authentication_credential": OTHER_CREDENTIAL}),
 }
 """Updates that connected and disconnected key stores accept."""
-LATER_UPDATES: dict[str, tuple[str, dict[str, Any]]] = {
+DISCONNECTED_ONLY_UPDATES: dict[str, tuple[str, dict[str, Any]]] = {
     "the password": ("hsm", {"key_store_password": "sesame-10"}),
     "a related cluster": ("hsm", {"cloud_hsm_cluster_id": "cluster-f2b3c4d5e6f"}),
     "the endpoint": ("external", {"xks_proxy_uri_endpoint": "https://new.example.org"}),
@@ -179,13 +183,15 @@ def test_some_settings_can_be_updated_while_connected(
     assert stores.register.stores[store].state == "CONNECTED"
 
 
-@pytest.mark.parametrize(("name", "members"), LATER_UPDATES.values(), ids=LATER_UPDATES)
+@pytest.mark.parametrize(("name", "members"), DISCONNECTED_ONLY_UPDATES.values(), ids=DISCONNECTED_ONLY_UPDATES)
 def test_other_settings_need_a_disconnected_key_store(
     service: SimulatedService, stores: SimulatedKeyStores, name: str, members: dict[str, Any]
 ) -> None:
     """A connected one refuses them."""
     store = str(find_store(service, name).custom_key_store_id)
-    with refused("CustomKeyStoreInvalidStateException", "The ConnectionState of the custom key store is CONNECTED."):
+    with expect_service_error(
+        "CustomKeyStoreInvalidStateException", "The ConnectionState of the custom key store is CONNECTED."
+    ):
         service.call("UpdateCustomKeyStore", custom_key_store_id=store, **members)
     service.call("DisconnectCustomKeyStore", custom_key_store_id=store)
     before = stores.register.stores[store]
@@ -193,7 +199,7 @@ def test_other_settings_need_a_disconnected_key_store(
     assert stores.register.stores[store] != before
 
 
-NOT_UPDATED: dict[str, tuple[str, dict[str, Any], str]] = {
+INVALID_UPDATE_CASES: dict[str, tuple[str, dict[str, Any], str]] = {
     "to a name in use": (
         "hsm",
         {"new_custom_key_store_name": "external"},
@@ -213,14 +219,14 @@ NOT_UPDATED: dict[str, tuple[str, dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("name", "members", "code"), NOT_UPDATED.values(), ids=NOT_UPDATED)
+@pytest.mark.parametrize(("name", "members", "code"), INVALID_UPDATE_CASES.values(), ids=INVALID_UPDATE_CASES)
 def test_an_invalid_update_is_refused(
     service: SimulatedService, stores: SimulatedKeyStores, name: str, members: dict[str, Any], code: str
 ) -> None:
     """Even for a disconnected key store."""
     store = find_store(service, name).custom_key_store_id
     service.call("DisconnectCustomKeyStore", custom_key_store_id=store)
-    with refused(code):
+    with expect_service_error(code):
         service.call("UpdateCustomKeyStore", custom_key_store_id=store, **members)
 
 
@@ -230,7 +236,7 @@ def test_disconnecting_cancels_a_connection_attempt(service: SimulatedService, s
     stores.backing.gate = asyncio.Event()
     service.call("ConnectCustomKeyStore", custom_key_store_id=store)
     assert find_store(service, "hsm").connection_state == "CONNECTING"
-    with refused("CustomKeyStoreInvalidStateException"):
+    with expect_service_error("CustomKeyStoreInvalidStateException"):
         service.call("UpdateCustomKeyStore", custom_key_store_id=store, new_custom_key_store_name="new")
     service.call("DisconnectCustomKeyStore", custom_key_store_id=store)
     stores.backing.gate.set()
@@ -260,10 +266,10 @@ def test_a_failed_connection_has_an_error_code(service: SimulatedService, stores
     stores.settle()
     entry = find_store(service, "hsm")
     assert (entry.connection_state, entry.connection_error_code) == ("FAILED", "INVALID_CREDENTIALS")
-    with refused("CustomKeyStoreInvalidStateException"):
+    with expect_service_error("CustomKeyStoreInvalidStateException"):
         service.call("ConnectCustomKeyStore", custom_key_store_id=store)
     service.call("DisconnectCustomKeyStore", custom_key_store_id=store)
-    with refused("CustomKeyStoreInvalidStateException"):
+    with expect_service_error("CustomKeyStoreInvalidStateException"):
         service.call("DisconnectCustomKeyStore", custom_key_store_id=store)
     stores.backing.failure = None
     service.call("ConnectCustomKeyStore", custom_key_store_id=store)
@@ -281,8 +287,8 @@ def test_a_proxy_is_checked_before_its_settings_are_stored(
     """By CreateCustomKeyStore, and by updates of the connection settings."""
     store = find_store(service, "external").custom_key_store_id
     stores.backing.failure = failure
-    with refused(failure.value.management_code, failure.value.message):
-        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(1))
-    with refused(failure.value.management_code, failure.value.message):
+    with expect_service_error(failure.value.management_code, failure.value.message):
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _make_numbered_store_parameters(1))
+    with expect_service_error(failure.value.management_code, failure.value.message):
         service.call("UpdateCustomKeyStore", custom_key_store_id=store, xks_proxy_uri_path="/new/kms/xks/v1")
     service.call("UpdateCustomKeyStore", custom_key_store_id=store, new_custom_key_store_name="new")

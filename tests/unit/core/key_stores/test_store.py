@@ -12,20 +12,27 @@ from keystead.core.key_stores.store import (
 )
 from keystead.core.protocols.key_store_requests import BackingKeyMapping, KmsKeyStatus
 
-HELD = ExternalKeyBinding(resource="arn", made=0)
+EXTERNAL_KEY_BINDING = ExternalKeyBinding(resource="arn", made=0)
 STORE = KeyStore(
-    id="cks-1", account="111122223333", name="hsm", type=CLOUDHSM_STORE_TYPE, created=0, keys={"key": HELD}
+    id="cks-1",
+    account="111122223333",
+    name="hsm",
+    type=CLOUDHSM_STORE_TYPE,
+    created=0,
+    keys={"key": EXTERNAL_KEY_BINDING},
 )
-TIE = BackingKeyMapping("arn", STORE.id, "key")
+KEY_BINDING = BackingKeyMapping("arn", STORE.id, "key")
 
 
 @pytest.mark.parametrize("member", ["resource", "store", "key"])
 def test_the_status_of_another_binding_changes_nothing(member: str) -> None:
     """Key names may repeat between key stores, and a key may be bound to another customer's key by now."""
-    assert apply_reported_key_states(STORE, [KmsKeyStatus(TIE, "ended")], KEY_CREATION_GRACE_PERIOD_MS) != STORE
+    assert apply_reported_key_states(STORE, [KmsKeyStatus(KEY_BINDING, "ended")], KEY_CREATION_GRACE_PERIOD_MS) != STORE
     assert (
         apply_reported_key_states(
-            STORE, [KmsKeyStatus(structs.replace(TIE, **{member: "other"}), "ended")], KEY_CREATION_GRACE_PERIOD_MS
+            STORE,
+            [KmsKeyStatus(structs.replace(KEY_BINDING, **{member: "other"}), "ended")],
+            KEY_CREATION_GRACE_PERIOD_MS,
         )
         is STORE
     )
@@ -33,6 +40,12 @@ def test_the_status_of_another_binding_changes_nothing(member: str) -> None:
 
 def test_a_key_to_be_destroyed_is_not_forgotten() -> None:
     """Even if an old report that its customer's key is missing is replayed."""
-    ending = structs.replace(STORE, keys={"key": structs.replace(HELD, ended=True)})
-    assert apply_reported_key_states(STORE, [KmsKeyStatus(TIE, "missing")], KEY_CREATION_GRACE_PERIOD_MS).keys == {}
-    assert apply_reported_key_states(ending, [KmsKeyStatus(TIE, "missing")], KEY_CREATION_GRACE_PERIOD_MS) is ending
+    ending = structs.replace(STORE, keys={"key": structs.replace(EXTERNAL_KEY_BINDING, ended=True)})
+    assert (
+        apply_reported_key_states(STORE, [KmsKeyStatus(KEY_BINDING, "missing")], KEY_CREATION_GRACE_PERIOD_MS).keys
+        == {}
+    )
+    assert (
+        apply_reported_key_states(ending, [KmsKeyStatus(KEY_BINDING, "missing")], KEY_CREATION_GRACE_PERIOD_MS)
+        is ending
+    )

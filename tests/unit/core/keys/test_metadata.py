@@ -27,7 +27,7 @@ from keystead.identifiers import AccountId, KeyId, Region
 from tests.simulators.operations import REGION, SimulatedService
 
 VERSION = KeyVersion(number=1, material_id=bytes(32), token=bytes(32), created=5, kind="CREATED", domain_key=bytes(16))
-REMOVED = replace(VERSION, removed_from=bytes(16))
+REMOVED_VERSION = replace(VERSION, removed_from=bytes(16))
 METADATA = KeyMetadata(
     account=AccountId("111122223333"),
     region=Region("eu-central-1"),
@@ -56,13 +56,16 @@ CONTRADICTIONS = {
     "an origin without its key store": {"origin": "AWS_CLOUDHSM"},
     "no version": {"versions": ()},
     "pending material of a key of one region": {"pending": replace(VERSION, number=0)},
-    "removed pending material of a key of one region": {"origin": "EXTERNAL", "pending": replace(REMOVED, number=0)},
+    "removed pending material of a key of one region": {
+        "origin": "EXTERNAL",
+        "pending": replace(REMOVED_VERSION, number=0),
+    },
     "pending material with a version number": {"origin": "EXTERNAL", "pending": VERSION},
     "a skipped version": {"versions": (VERSION, replace(VERSION, number=3))},
     "a duplicate version": {"versions": (VERSION, VERSION)},
     "no first version": {"versions": (replace(VERSION, number=2),)},
 }
-OUTSIDE_OF_FIELDS = {
+INVALID_FIELD_VALUES = {
     "generation zero": {"generation": 0},
     "another format": {"format": 6},
     "an unknown state": {"state": "Asleep"},
@@ -86,7 +89,7 @@ def test_contradictory_metadata_is_refused(fields: dict[str, object]) -> None:
         decode_metadata(encode_metadata(replace(METADATA, **fields)))
 
 
-@pytest.mark.parametrize("fields", OUTSIDE_OF_FIELDS.values(), ids=OUTSIDE_OF_FIELDS)
+@pytest.mark.parametrize("fields", INVALID_FIELD_VALUES.values(), ids=INVALID_FIELD_VALUES)
 def test_an_invalid_field_value_is_refused(fields: dict[str, object]) -> None:
     """Each field has its own limits."""
     with pytest.raises(FormatError, match="not key metadata"):
@@ -139,16 +142,16 @@ def test_pending_material_decrypts_what_other_regions_encrypted() -> None:
         assert replace(metadata, **other).map_key_version_to_this_region(2) == 2
 
 
-CREATED = 1_000 * DAY_MS
-PUT = 1_100 * DAY_MS
-FAR = Region("us-west-2")
+KEY_CREATION_TIME_MS = 1_000 * DAY_MS
+RULE_CREATION_TIME_MS = 1_100 * DAY_MS
+OTHER_REGION = Region("us-west-2")
 
 
 @pytest.fixture(scope="module")
 def metadata() -> KeyMetadata:
     """A key that was created a hundred days before its shredding rule."""
     service = SimulatedService()
-    return replace(service.key_metadata(service.create()), created=CREATED)
+    return replace(service.read_key_metadata(service.create()), created=KEY_CREATION_TIME_MS)
 
 
 @pytest.mark.parametrize(
@@ -156,26 +159,50 @@ def metadata() -> KeyMetadata:
     [
         ({}, 0),
         ({"state": "PendingDeletion", "deletion": 7 * DAY_MS}, 7 * DAY_MS),
-        ({"deletion": 7 * DAY_MS, "multi_region": MultiRegionState(primary=REGION, replicas=(FAR,))}, 0),
-        ({"deletion": 7 * DAY_MS, "multi_region": MultiRegionState(primary=FAR, replicas=(REGION,))}, 7 * DAY_MS),
-        ({"rule": ShreddingRule(age=200, since=PUT)}, CREATED + 200 * DAY_MS),
-        ({"rule": ShreddingRule(age=50, since=PUT)}, PUT + 7 * DAY_MS),
-        ({"rule": ShreddingRule(unused=30, since=PUT)}, PUT + 30 * DAY_MS + LAST_USED_RESOLUTION_MS),
+        ({"deletion": 7 * DAY_MS, "multi_region": MultiRegionState(primary=REGION, replicas=(OTHER_REGION,))}, 0),
         (
-            {"rule": ShreddingRule(unused=30, since=PUT), "used": PUT - DAY_MS},
-            PUT + 30 * DAY_MS + LAST_USED_RESOLUTION_MS,
+            {"deletion": 7 * DAY_MS, "multi_region": MultiRegionState(primary=OTHER_REGION, replicas=(REGION,))},
+            7 * DAY_MS,
+        ),
+        ({"rule": ShreddingRule(age=200, since=RULE_CREATION_TIME_MS)}, KEY_CREATION_TIME_MS + 200 * DAY_MS),
+        ({"rule": ShreddingRule(age=50, since=RULE_CREATION_TIME_MS)}, RULE_CREATION_TIME_MS + 7 * DAY_MS),
+        (
+            {"rule": ShreddingRule(unused=30, since=RULE_CREATION_TIME_MS)},
+            RULE_CREATION_TIME_MS + 30 * DAY_MS + LAST_USED_RESOLUTION_MS,
         ),
         (
-            {"rule": ShreddingRule(unused=30, since=PUT), "used": PUT + DAY_MS},
-            PUT + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
+            {"rule": ShreddingRule(unused=30, since=RULE_CREATION_TIME_MS), "used": RULE_CREATION_TIME_MS - DAY_MS},
+            RULE_CREATION_TIME_MS + 30 * DAY_MS + LAST_USED_RESOLUTION_MS,
         ),
-        ({"rule": ShreddingRule(age=120, unused=30, since=PUT), "used": PUT + DAY_MS}, CREATED + 120 * DAY_MS),
         (
-            {"rule": ShreddingRule(age=200, unused=30, since=PUT), "used": PUT + DAY_MS},
-            PUT + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
+            {"rule": ShreddingRule(unused=30, since=RULE_CREATION_TIME_MS), "used": RULE_CREATION_TIME_MS + DAY_MS},
+            RULE_CREATION_TIME_MS + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
         ),
-        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + DAY_MS}, PUT + DAY_MS),
-        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + 900 * DAY_MS}, CREATED + 200 * DAY_MS),
+        (
+            {
+                "rule": ShreddingRule(age=120, unused=30, since=RULE_CREATION_TIME_MS),
+                "used": RULE_CREATION_TIME_MS + DAY_MS,
+            },
+            KEY_CREATION_TIME_MS + 120 * DAY_MS,
+        ),
+        (
+            {
+                "rule": ShreddingRule(age=200, unused=30, since=RULE_CREATION_TIME_MS),
+                "used": RULE_CREATION_TIME_MS + DAY_MS,
+            },
+            RULE_CREATION_TIME_MS + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
+        ),
+        (
+            {"rule": ShreddingRule(age=200, since=RULE_CREATION_TIME_MS), "deletion": RULE_CREATION_TIME_MS + DAY_MS},
+            RULE_CREATION_TIME_MS + DAY_MS,
+        ),
+        (
+            {
+                "rule": ShreddingRule(age=200, since=RULE_CREATION_TIME_MS),
+                "deletion": RULE_CREATION_TIME_MS + 900 * DAY_MS,
+            },
+            KEY_CREATION_TIME_MS + 200 * DAY_MS,
+        ),
     ],
 )
 def test_a_key_ends_at_the_earliest_of_its_dates(metadata: KeyMetadata, fields: dict[str, Any], expected: int) -> None:

@@ -8,19 +8,19 @@ from keystead.core.keys.next_state import may_have_pending_replication
 from keystead.identifiers import Region
 from tests.simulators.operations import REGION, SimulatedService
 
-ALONE = MultiRegionState(primary=REGION)
-SPREAD = replace(ALONE, replicas=(Region("us-west-2"),))
+PRIMARY_WITHOUT_REPLICAS = MultiRegionState(primary=REGION)
+PRIMARY_WITH_REPLICA = replace(PRIMARY_WITHOUT_REPLICAS, replicas=(Region("us-west-2"),))
 
 
 @pytest.mark.parametrize(
     ("fields", "replication_pending"),
     [
         ({"multi_region": None, "shredded": 7}, False),
-        ({"multi_region": SPREAD}, False),
-        ({"multi_region": replace(SPREAD, unacknowledged=SPREAD.replicas)}, True),
-        ({"multi_region": SPREAD, "state": "PendingReplicaDeletion"}, True),
-        ({"multi_region": SPREAD, "shredded": 7}, True),
-        ({"multi_region": ALONE, "shredded": 7}, False),
+        ({"multi_region": PRIMARY_WITH_REPLICA}, False),
+        ({"multi_region": replace(PRIMARY_WITH_REPLICA, unacknowledged=PRIMARY_WITH_REPLICA.replicas)}, True),
+        ({"multi_region": PRIMARY_WITH_REPLICA, "state": "PendingReplicaDeletion"}, True),
+        ({"multi_region": PRIMARY_WITH_REPLICA, "shredded": 7}, True),
+        ({"multi_region": PRIMARY_WITHOUT_REPLICAS, "shredded": 7}, False),
     ],
     ids=[
         "one region",
@@ -34,7 +34,7 @@ SPREAD = replace(ALONE, replicas=(Region("us-west-2"),))
 def test_no_pending_replication_is_missed(fields: dict[str, object], *, replication_pending: bool) -> None:
     """Maintenance looks at no other keys."""
     service = SimulatedService()
-    metadata = replace(service.key_metadata(service.create()), **fields)
+    metadata = replace(service.read_key_metadata(service.create()), **fields)
     assert may_have_pending_replication(metadata) is replication_pending
     assert may_have_pending_replication(replace(metadata, pending=metadata.newest_version)) is (
         metadata.multi_region is not None

@@ -22,11 +22,11 @@ Rows = Callable[[KeyRecord, KeyRecord], KeyRecord]
 """Makes a forged record from the records of two keys of the same account."""
 
 
-def _with(kind: str, content: bytes) -> Rows:
+def _make_attachment_forgery(kind: str, content: bytes) -> Rows:
     return lambda own, other: KeyRecord(own.head, own.tokens, own.attachments | {kind: content})
 
 
-def _swapped(kind: str) -> Rows:
+def _make_swapped_attachment_forgery(kind: str) -> Rows:
     return lambda own, other: KeyRecord(own.head, own.tokens, own.attachments | {kind: other.attachments[kind]})
 
 
@@ -42,17 +42,19 @@ FORGERIES: dict[str, Rows] = {
         own.head, own.tokens | {3: own.tokens[2]}, own.attachments
     ),
     "an empty key token": lambda own, other: KeyRecord(own.head, own.tokens | {2: b""}, own.attachments),
-    "the policy of another key": _swapped(POLICY_ATTACHMENT),
-    "an edited policy": _with(POLICY_ATTACHMENT, b"{}"),
-    "a deleted policy": _with(POLICY_ATTACHMENT, b""),
-    "the tags of another key": _swapped(TAGS_ATTACHMENT),
-    "edited tags": _with(TAGS_ATTACHMENT, encode_tags((KeyTag("purpose", "another"),))),
-    "deleted tags": _with(TAGS_ATTACHMENT, b""),
-    "the aliases of another key": _swapped(ALIASES_ATTACHMENT),
-    "an added alias": _with(ALIASES_ATTACHMENT, encode_aliases((KeyAlias(AliasName("alias/forged"), 1, 1),))),
-    "deleted aliases": _with(ALIASES_ATTACHMENT, b""),
-    "grants of a key without any": _with(GRANTS_ATTACHMENT, b"anything"),
-    "an attachment of an unknown kind": _with("anything", b"anything"),
+    "the policy of another key": _make_swapped_attachment_forgery(POLICY_ATTACHMENT),
+    "an edited policy": _make_attachment_forgery(POLICY_ATTACHMENT, b"{}"),
+    "a deleted policy": _make_attachment_forgery(POLICY_ATTACHMENT, b""),
+    "the tags of another key": _make_swapped_attachment_forgery(TAGS_ATTACHMENT),
+    "edited tags": _make_attachment_forgery(TAGS_ATTACHMENT, encode_tags((KeyTag("purpose", "another"),))),
+    "deleted tags": _make_attachment_forgery(TAGS_ATTACHMENT, b""),
+    "the aliases of another key": _make_swapped_attachment_forgery(ALIASES_ATTACHMENT),
+    "an added alias": _make_attachment_forgery(
+        ALIASES_ATTACHMENT, encode_aliases((KeyAlias(AliasName("alias/forged"), 1, 1),))
+    ),
+    "deleted aliases": _make_attachment_forgery(ALIASES_ATTACHMENT, b""),
+    "grants of a key without any": _make_attachment_forgery(GRANTS_ATTACHMENT, b"anything"),
+    "an attachment of an unknown kind": _make_attachment_forgery("anything", b"anything"),
     "the head of another key": lambda own, other: KeyRecord(other.head, own.tokens, own.attachments),
 }
 
@@ -117,14 +119,14 @@ def test_malformed_metadata_is_refused() -> None:
         verify_key_record(b"\x90", KeyRecord(b"sealed", {}, {}))
 
 
-NOT_TAGS = {
+INVALID_TAG_ENCODINGS = {
     "not MessagePack": b"\xc1",
     "an empty list": b"\x90",
     "a tag with three parts": b"\x91\x93\xa1a\xa1b\xa1c",
     "a duplicate key": b"\x92\x92\xa1a\xa1b\x92\xa1a\xa1c",
     "trailing bytes": b"\x91\x92\xa1a\xa1b\x00",
 }
-NOT_ALIASES = {
+INVALID_ALIAS_ENCODINGS = {
     "not MessagePack": b"\xc1",
     "an empty list": b"\x90",
     "not sorted": b"\x92\x93\xa7alias/b\x01\x01\x93\xa7alias/a\x01\x01",
@@ -132,14 +134,14 @@ NOT_ALIASES = {
 }
 
 
-@pytest.mark.parametrize("written", NOT_TAGS.values(), ids=NOT_TAGS)
+@pytest.mark.parametrize("written", INVALID_TAG_ENCODINGS.values(), ids=INVALID_TAG_ENCODINGS)
 def test_a_non_canonical_encoding_of_tags_is_refused(written: bytes) -> None:
     """Everything that ``write_tags`` would not return."""
     with pytest.raises(RecordError):
         decode_tags(written)
 
 
-@pytest.mark.parametrize("written", NOT_ALIASES.values(), ids=NOT_ALIASES)
+@pytest.mark.parametrize("written", INVALID_ALIAS_ENCODINGS.values(), ids=INVALID_ALIAS_ENCODINGS)
 def test_a_non_canonical_encoding_of_aliases_is_refused(written: bytes) -> None:
     """Everything that ``write_aliases`` would not return."""
     with pytest.raises(RecordError):

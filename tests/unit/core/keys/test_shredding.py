@@ -32,12 +32,12 @@ STATE = replace(
     ],
     ids=["made here", "imported", "from another region"],
 )
-def test_material_from_outside_counts_from_what_could_open_it_on_its_way(
+def test_external_material_depends_on_domain_keys_that_could_decrypt_it_in_transit(
     fields: dict[str, Any], expected: list[DomainKeyId]
 ) -> None:
     """It was first stored under the third domain key, when the second was still there and the first was not."""
     service = SimulatedService()
-    metadata = service.key_metadata(service.create())
+    metadata = service.read_key_metadata(service.create())
     version = replace(metadata.newest_version, domain_key=THIRD)
     metadata = replace(metadata, versions=(version,), **fields)
     assert [entry.id for entry in find_domain_keys_that_sealed_material(metadata, version, STATE, THIRD)] == expected

@@ -19,9 +19,9 @@ from keystead.core.keys.states import (
 from keystead.core.protocols.aws_json.shapes import KeyState
 from keystead.errors import ServiceError
 from tests.simulators.fixed_rsa_keys import SUSPENSION
-from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, expect_service_error
 
-REFUSED = {
+ERRORS_BY_KEY_STATE = {
     "Enabled": ("KMSInvalidStateException", "not pending deletion"),
     "Disabled": ("DisabledException", "disabled"),
     "PendingDeletion": ("KMSInvalidStateException", "pending deletion"),
@@ -35,41 +35,41 @@ REFUSED = {
 
 
 @pytest.fixture(scope="module")
-def enabled() -> KeyMetadata:
+def enabled_key() -> KeyMetadata:
     """A new key."""
     service = SimulatedService()
-    return service.key_metadata(service.create())
+    return service.read_key_metadata(service.create())
 
 
 def test_every_key_state_can_refuse() -> None:
     """One that is missing would allow every operation."""
-    assert set(KEY_STATES) == set(get_args(KeyState)) == set(REFUSED)
+    assert set(KEY_STATES) == set(get_args(KeyState)) == set(ERRORS_BY_KEY_STATE)
 
 
 @pytest.mark.parametrize("state", KEY_STATES)
-def test_only_the_named_states_allow_an_operation(enabled: KeyMetadata, state: KeyState) -> None:
+def test_only_the_named_states_allow_an_operation(enabled_key: KeyMetadata, state: KeyState) -> None:
     """All others refuse it."""
-    metadata = msgspec.structs.replace(enabled, state=state)
+    metadata = msgspec.structs.replace(enabled_key, state=state)
     check_key_state(metadata, allow_only_in_states(state), START_TIME_MS)
-    code, words = REFUSED[state]
-    with refused(code, f"{metadata.arn} is {words}."):
+    code, words = ERRORS_BY_KEY_STATE[state]
+    with expect_service_error(code, f"{metadata.arn} is {words}."):
         check_key_state(
             metadata, allow_only_in_states(*(other for other in KEY_STATES if other != state)), START_TIME_MS
         )
 
 
-def test_a_replica_that_is_scheduled_again_is_pending_deletion(enabled: KeyMetadata) -> None:
+def test_a_replica_that_is_scheduled_again_is_pending_deletion(enabled_key: KeyMetadata) -> None:
     """Terraform's provider looks for these words."""
-    metadata = msgspec.structs.replace(enabled, state="PendingReplicaDeletion")
-    with refused("KMSInvalidStateException", f"{metadata.arn} is pending deletion."):
+    metadata = msgspec.structs.replace(enabled_key, state="PendingReplicaDeletion")
+    with expect_service_error("KMSInvalidStateException", f"{metadata.arn} is pending deletion."):
         check_key_state(metadata, KEY_STATE_RULE_FOR_SCHEDULING_DELETION, START_TIME_MS)
 
 
 @pytest.mark.parametrize("state", [state for state in KEY_STATES if "Deletion" not in state])
-def test_only_a_scheduled_deletion_can_be_cancelled(enabled: KeyMetadata, state: KeyState) -> None:
+def test_only_a_scheduled_deletion_can_be_cancelled(enabled_key: KeyMetadata, state: KeyState) -> None:
     """The error says so whatever the state is, and never that the key is disabled."""
-    metadata = msgspec.structs.replace(enabled, state=state)
-    with refused("KMSInvalidStateException", f"{metadata.arn} is not pending deletion."):
+    metadata = msgspec.structs.replace(enabled_key, state=state)
+    with expect_service_error("KMSInvalidStateException", f"{metadata.arn} is not pending deletion."):
         check_key_state(metadata, KEY_STATE_RULE_FOR_CANCELLING_DELETION, START_TIME_MS)
 
 
@@ -82,22 +82,22 @@ def test_only_a_scheduled_deletion_can_be_cancelled(enabled: KeyMetadata, state:
     ],
 )
 def test_a_state_that_depends_on_time_or_a_key_store_is_not_steady(
-    enabled: KeyMetadata, fields: dict[str, Any]
+    enabled_key: KeyMetadata, fields: dict[str, Any]
 ) -> None:
     """A key with an end date, or in a key store that may be disconnected."""
-    assert is_state_determined_by_metadata(enabled)
-    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled, **fields))
+    assert is_state_determined_by_metadata(enabled_key)
+    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled_key, **fields))
 
 
-def test_a_key_whose_material_expires_is_not_steady(enabled: KeyMetadata) -> None:
+def test_a_key_whose_material_expires_is_not_steady(enabled_key: KeyMetadata) -> None:
     """It becomes PendingImport then."""
-    expiring = msgspec.structs.replace(enabled.newest_version, expires=START_TIME_MS + 1)
-    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled, versions=(expiring,)))
+    expiring = msgspec.structs.replace(enabled_key.newest_version, expires=START_TIME_MS + 1)
+    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled_key, versions=(expiring,)))
 
 
-def test_a_suspended_key_counts_as_disabled(enabled: KeyMetadata) -> None:
+def test_a_suspended_key_counts_as_disabled(enabled_key: KeyMetadata) -> None:
     """Unless it is pending deletion."""
-    metadata = msgspec.structs.replace(enabled, suspended=SUSPENSION)
+    metadata = msgspec.structs.replace(enabled_key, suspended=SUSPENSION)
     assert get_effective_state(metadata, START_TIME_MS) == "Disabled"
     with pytest.raises(ServiceError, match="is disabled"):
         check_key_state(metadata, KEY_STATE_RULE_FOR_CRYPTOGRAPHY, START_TIME_MS)

@@ -10,25 +10,25 @@ from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt
 from keystead.errors import FormatError, SealError
 from tests.simulators.simulated_host import SeededRandomness
 
-DICE = SeededRandomness(4, "buckets")
-KEYS = [SealingKey(generation, DICE.generate_bytes(32)) for generation in range(1, 6)]
+RANDOMNESS = SeededRandomness(4, "buckets")
+KEYS = [SealingKey(generation, RANDOMNESS.generate_bytes(32)) for generation in range(1, 6)]
 BUCKET = Bucket(name="documents", account="111122223333", region="us-east-1", created=7)
 
 
-def keys(*generations):
+def select_sealing_keys(*generations):
     """Return the keys of these generations, newest first."""
     return tuple([KEYS[generation - 1] for generation in sorted(generations, reverse=True)])
 
 
-def test_the_first_key_makes_the_form_that_version_0_2_reads():
+def test_the_first_key_produces_the_format_that_version_0_2_reads():
     """Until it is replaced."""
-    sealed = encrypt_bucket_record(BUCKET, keys(1), DICE)
+    sealed = encrypt_bucket_record(BUCKET, select_sealing_keys(1), RANDOMNESS)
     assert sealed[:1] == b"\x01"
-    assert decrypt_bucket_record(sealed, "documents", keys(1, 2)) == BUCKET
+    assert decrypt_bucket_record(sealed, "documents", select_sealing_keys(1, 2)) == BUCKET
     with pytest.raises(SealError):
-        decrypt_bucket_record(sealed, "another", keys(1))
+        decrypt_bucket_record(sealed, "another", select_sealing_keys(1))
     with pytest.raises(SealError):
-        decrypt_bucket_record(sealed, "documents", keys(2))
+        decrypt_bucket_record(sealed, "documents", select_sealing_keys(2))
 
 
 @given(st.lists(st.sampled_from([1, 2, 3, 4, 5]), min_size=1, max_size=8).map(sorted))
@@ -37,39 +37,41 @@ def test_a_backup_opens_the_last_record_of_its_time(generations):
     record, last = b"", {}
     for number, generation in enumerate(generations):
         changed = replace(BUCKET, created=number)
-        record = encrypt_bucket_record(changed, keys(*range(1, generation + 1)), DICE, record)
+        record = encrypt_bucket_record(changed, select_sealing_keys(*range(1, generation + 1)), RANDOMNESS, record)
         last[generation] = changed
-    assert reencrypt_bucket_record(record, "documents", keys(generations[-1]), DICE) == b""
+    assert reencrypt_bucket_record(record, "documents", select_sealing_keys(generations[-1]), RANDOMNESS) == b""
     for generation, changed in last.items():
-        assert decrypt_bucket_record(record, "documents", keys(generation)) == changed
-        assert decrypt_bucket_record(record, "documents", keys(*last)) == last[generations[-1]]
+        assert decrypt_bucket_record(record, "documents", select_sealing_keys(generation)) == changed
+        assert decrypt_bucket_record(record, "documents", select_sealing_keys(*last)) == last[generations[-1]]
 
 
-def test_whoever_has_a_former_key_changes_nothing():
+def test_a_record_forged_with_a_former_key_is_rejected():
     """A record of his under it is not believed, whatever he adds to it."""
     false = replace(BUCKET, account="999999999999")
     for record in (
-        encrypt_bucket_record(false, keys(2), DICE),
-        encrypt_bucket_record(false, keys(2), DICE, encrypt_bucket_record(false, keys(1), DICE)),
+        encrypt_bucket_record(false, select_sealing_keys(2), RANDOMNESS),
+        encrypt_bucket_record(
+            false, select_sealing_keys(2), RANDOMNESS, encrypt_bucket_record(false, select_sealing_keys(1), RANDOMNESS)
+        ),
     ):
         with pytest.raises(SealError):
-            decrypt_bucket_record(record, "documents", keys(3))
+            decrypt_bucket_record(record, "documents", select_sealing_keys(3))
 
 
-def test_long_policies_push_out_older_forms():
+def test_long_policies_evict_copies_under_older_keys():
     """Each request carries the record."""
     record = b""
     for generation in range(1, 6):
         long = replace(BUCKET, policy=str(generation) * 20_000)
-        record = encrypt_bucket_record(long, keys(generation), DICE, record)
+        record = encrypt_bucket_record(long, select_sealing_keys(generation), RANDOMNESS, record)
     assert len(record) < 45_000
-    assert decrypt_bucket_record(record, "documents", keys(4)).policy[0] == "4"
+    assert decrypt_bucket_record(record, "documents", select_sealing_keys(4)).policy[0] == "4"
     with pytest.raises(SealError):
-        decrypt_bucket_record(record, "documents", keys(3))
+        decrypt_bucket_record(record, "documents", select_sealing_keys(3))
 
 
 @pytest.mark.parametrize("record", [b"\x03", b"\x02", b"\x02\x90", b"\x02\x92\x92\x02\xc4\x00\x92\x03\xc4\x00"])
-def test_another_form_is_refused(record):
+def test_an_unknown_format_is_rejected(record):
     """An unknown one, an empty one, and one in another order."""
     with pytest.raises((FormatError, SealError)):
-        decrypt_bucket_record(record, "documents", keys(1, 2, 3))
+        decrypt_bucket_record(record, "documents", select_sealing_keys(1, 2, 3))

@@ -18,7 +18,7 @@ from keystead.errors import ServiceError
 REFERENCE = Path(__file__).parents[4] / "docs" / "reference" / "object-storage.md"
 
 
-def policy(**elements):
+def make_policy(**elements):
     """Return a policy of one statement."""
     statement = {"Effect": "Deny", "Action": "*", "Resource": "*"} | elements
     return parse_policy(json.dumps({"Version": "2012-10-17", "Statement": statement}), PolicyKind.IDENTITY)
@@ -37,21 +37,21 @@ def test_all_condition_keys_are_documented():
 def test_a_bucket_policy_with_a_key_that_no_request_has_is_refused(key):
     """It would never apply, or always."""
     with pytest.raises(ServiceError, match=key.lower()):
-        require_supported_condition_keys(policy(Condition={"StringEquals": {key: "1"}}))
+        require_supported_condition_keys(make_policy(Condition={"StringEquals": {key: "1"}}))
     require_supported_condition_keys(
-        policy(Condition={"StringEquals": {"aws:PrincipalTag/a": "1", "s3:DataAccessPointArn": "1"}})
+        make_policy(Condition={"StringEquals": {"aws:PrincipalTag/a": "1", "s3:DataAccessPointArn": "1"}})
     )
 
 
-def test_keys_of_other_services_are_their_own_matter():
+def test_condition_keys_of_other_services_are_not_checked():
     """In policies of principals, which are for all services."""
-    other = policy(Condition={"StringEquals": {"kms:KeySpec": "1", "s3-outposts:authType": "1"}})
+    other = make_policy(Condition={"StringEquals": {"kms:KeySpec": "1", "s3-outposts:authType": "1"}})
     assert fail_closed_on_unsupported_keys(other) == other
 
 
 def test_variables_depend_on_condition_keys_too():
     """In resources and in values, but not in old policies, which have no variables."""
     limits = {"Resource": "arn:aws:s3:::b/${s3:ExistingObjectTag/a}"}
-    assert find_unsupported_condition_keys(policy(**limits)) == ("s3:existingobjecttag/a",)
+    assert find_unsupported_condition_keys(make_policy(**limits)) == ("s3:existingobjecttag/a",)
     old = json.dumps({"Statement": {"Effect": "Deny", "Action": "*", **limits}})
     assert find_unsupported_condition_keys(parse_policy(old, PolicyKind.IDENTITY)) == ()

@@ -16,7 +16,7 @@ VALUES = st.text(st.characters(exclude_categories=["Cc", "Cs"]), max_size=20)
 
 @given(st.dictionaries(NAMES, VALUES))
 @example({"content-type": "", "x-amz-meta-a": "\u00a0"})
-def test_a_description_comes_back_as_it_was_sealed(headers):
+def test_a_sealed_description_round_trips(headers):
     """Characters are bytes on the way there, and text on the way back.
 
     Outer spaces may be lost, and empty headers, which are remembered. Some object stores choose a missing content type.

@@ -6,7 +6,7 @@ from keystead.core.objects.documents import encode_document, parse_document
 from keystead.errors import ServiceError
 
 
-def test_any_name_survives_a_document_except_for_what_xml_does_not_have() -> None:
+def test_any_name_round_trips_except_for_characters_that_xml_forbids() -> None:
     """Names of objects come from customers."""
     written = encode_document("Key", "</Key>&amp;\r\n\t\x01", "")
     assert parse_document(written).text == "</Key>&amp;\r\n\t?"
@@ -27,7 +27,7 @@ def test_other_encodings_are_refused(content):
         parse_document(content)
 
 
-def test_a_document_without_end_in_depth_is_refused() -> None:
+def test_a_deeply_nested_document_is_rejected() -> None:
     """What writes it again could not."""
     parse_document(b"<a>" * 10 + b"</a>" * 10)
     with pytest.raises(ServiceError, match="MalformedXML"):

@@ -7,7 +7,7 @@ from keystead.core.objects.headers import check_headers, merge_query_headers
 from keystead.core.objects.operations import OPERATIONS
 from keystead.errors import ServiceError
 
-NOT_OFFERED = (
+UNSUPPORTED_S3_HEADERS = (
     "x-amz-bucket-namespace",
     "x-amz-bucket-object-lock-token",
     "x-amz-copy-source-server-side-encryption-customer-",
@@ -24,7 +24,7 @@ NOT_OFFERED = (
 """Headers of Amazon S3 that limit a request or ask for what the storage service does not do."""
 
 
-def headers_of(operation):
+def list_sdk_headers(operation):
     """Return the headers that the AWS SDKs may send with an operation."""
     shape = get_session().get_service_model("s3").operation_model(operation).input_shape
     members = shape.members.values() if shape else ()
@@ -35,7 +35,7 @@ def headers_of(operation):
     }
 
 
-def value_of(header):
+def make_valid_header_value(header):
     """Return a value that the storage service accepts."""
     known = {"x-amz-acl": "private", "x-amz-server-side-encryption": "aws:kms", "x-amz-storage-class": "STANDARD_IA"}
     if header.endswith("-directive"):
@@ -43,18 +43,18 @@ def value_of(header):
     return (known | {"x-amz-object-ownership": "BucketOwnerEnforced", "if-none-match": "*"}).get(header, "1")
 
 
-def test_every_header_of_amazon_s3_is_heeded_or_refused():
+def test_every_amazon_s3_header_is_supported_or_rejected():
     """By the service model of the AWS SDKs, for each operation."""
     for operation in {one.name for one in OPERATIONS.values()} - {"RewrapObject"}:
-        for header in headers_of(operation):
-            if header.startswith(NOT_OFFERED):
+        for header in list_sdk_headers(operation):
+            if header.startswith(UNSUPPORTED_S3_HEADERS):
                 with pytest.raises(ServiceError, match="NotImplemented"):
-                    check_headers(operation, {header: value_of(header)})
+                    check_headers(operation, {header: make_valid_header_value(header)})
             else:
-                check_headers(operation, {header: value_of(header)})
+                check_headers(operation, {header: make_valid_header_value(header)})
 
 
-def test_what_clients_add_to_every_request_is_no_limit():
+def test_headers_that_clients_add_to_every_request_are_accepted():
     """The SDKs for Go, Java, JavaScript, Python and C++, and those behind a load balancer."""
     added = ["amz-sdk-invocation-id", "amz-sdk-request", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"]
     added += [
@@ -81,7 +81,7 @@ def test_what_clients_add_to_every_request_is_no_limit():
 def test_a_header_that_would_be_ignored_is_refused(operation, header, code):
     """The client would take for granted what it says."""
     with pytest.raises(ServiceError, match=code):
-        check_headers(operation, {header: value_of(header)})
+        check_headers(operation, {header: make_valid_header_value(header)})
 
 
 def test_headers_may_be_in_the_url():
@@ -91,7 +91,7 @@ def test_headers_may_be_in_the_url():
     assert found == {"host": "a", "x-amz-meta-name": "Ã\xa0", "x-amz-checksum-sha256": "47DE"}
 
 
-def test_the_checksum_of_a_content_that_nobody_had_is_no_limit():
+def test_the_checksum_of_an_empty_body_in_a_url_is_ignored():
     """The SDK for JavaScript signs it into the URL of every upload."""
     assert not merge_query_headers({}, [("x-amz-checksum-crc32", "AAAAAA==")])
 
@@ -105,7 +105,7 @@ def test_the_checksum_of_a_content_that_nobody_had_is_no_limit():
         [("x-amz-meta-a: 1\r\nb", "2")],
     ],
 )
-def test_a_url_adds_no_second_meaning(in_url):
+def test_query_parameters_cannot_contradict_or_inject_headers(in_url):
     """Neither another value nor another header."""
     with pytest.raises(ServiceError, match="InvalidArgument"):
         merge_query_headers({"x-amz-acl": "public-read"}, in_url)

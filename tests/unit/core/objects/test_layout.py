@@ -36,18 +36,18 @@ SIZES = st.one_of(
     ),
     st.builds(lambda number, more: number * MIN_PART_BYTES + more, st.integers(1, 2000), st.integers(-2, 2)),
 )
-LAST = st.one_of(st.integers(0, 3), st.integers(0, MIN_PART_BYTES))
+LAST_PART_SIZES = st.one_of(st.integers(0, 3), st.integers(0, MIN_PART_BYTES))
 
 
 @given(SIZES)
 @example(2_951_741_440)
-def test_the_size_of_the_plaintext_follows_from_that_of_the_object(size):
+def test_the_plaintext_size_is_computed_from_the_object_size(size):
     """Listings need it, and know nothing else."""
     assert compute_plaintext_size(compute_object_size(size)) == size
     assert compute_stream_plaintext_size(compute_encrypted_stream_size(size)) == size
 
 
-def test_no_other_size_is_one_of_an_object():
+def test_impossible_object_sizes_are_rejected():
     """Sizes between two possible ones are refused."""
     possible = {compute_object_size(size) for size in range(300)}
     assert [
@@ -65,14 +65,14 @@ def test_no_other_size_is_one_of_an_object():
         SEGMENT_BYTES + AUTH_TAG_BYTES - 1,
     ],
 )
-def test_no_stream_has_such_a_size(size):
+def test_impossible_stream_sizes_are_rejected(size):
     """Each segment has a tag, and only the first may be empty."""
     with pytest.raises(FormatError):
         compute_stream_plaintext_size(size)
 
 
-@given(st.lists(st.integers(MIN_PART_BYTES, 4 * MIN_PART_BYTES), max_size=300), LAST)
-def test_there_is_room_for_the_manifest_of_any_parts(sizes, last):
+@given(st.lists(st.integers(MIN_PART_BYTES, 4 * MIN_PART_BYTES), max_size=300), LAST_PART_SIZES)
+def test_the_manifest_fits_for_any_list_of_parts(sizes, last):
     """So the size of an object does not tell into how many parts it was cut."""
     parts = [Part(number, size) for number, size in enumerate([*sizes, last], 1)]
     manifest = encode_manifest(parts)

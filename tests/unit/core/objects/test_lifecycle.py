@@ -11,7 +11,7 @@ SIZES = {"ObjectSizeGreaterThan": "500", "ObjectSizeLessThan": "70000"}
 RULES = encode_document("LifecycleConfiguration", {"Rule": {"Filter": {"And": {"Prefix": "logs/", **SIZES}}}})
 
 
-def test_the_object_store_gets_its_own_names_and_sizes():
+def test_rules_are_translated_to_stored_names_and_sizes():
     """And the client his again."""
     stored = parse_document(translate_rules_for_object_store(RULES)).find("*/*/{*}And")
     assert [member.text for member in stored] == [

@@ -18,7 +18,7 @@ KEYS = st.text(st.characters(codec="utf-8", exclude_characters="\U0010ffff"), ma
 
 
 @given(KEYS)
-def test_a_name_gives_back_its_key(key):
+def test_a_stored_name_decodes_to_its_object_key(key):
     """And has no slash, no step into another folder."""
     name = encode_object_key(key)
     assert decode_object_key(name) == key
@@ -48,7 +48,7 @@ def test_a_name_that_becomes_too_long_is_refused():
 
 
 @pytest.mark.parametrize("name", [".", "a.", ".3", "[", "[.1", "a[0"])
-def test_other_names_are_no_keys(name):
+def test_other_names_do_not_decode_to_object_keys(name):
     """Somebody else put such objects there."""
     with pytest.raises(FormatError):
         decode_object_key(name)

@@ -6,7 +6,7 @@ from keystead.core.objects.ranges import parse_copy_range
 from keystead.errors import ServiceError
 
 
-def test_a_part_has_all_bytes_that_it_is_copied_from():
+def test_a_copied_part_covers_its_whole_source_range():
     assert parse_copy_range("bytes=2-9", 10) == (2, 10)
 
 

@@ -8,7 +8,7 @@ from keystead.errors import ServiceError
 HOST = {"host": "storage.example:7680"}
 
 
-def parsed(method, target, headers=None, domain="storage.example"):
+def parse_sample_request(method, target, headers=None, domain="storage.example"):
     """Return a parsed request for this path and query."""
     path, _, query = target.partition("?")
     return parse_s3_request(method, path.encode(), query.encode(), HOST | (headers or {}), domain)
@@ -32,34 +32,38 @@ def parsed(method, target, headers=None, domain="storage.example"):
 )
 def test_a_request_names_its_operation(method, target, operation):
     """By method, path and query."""
-    assert parsed(method, target).operation.name == operation
+    assert parse_sample_request(method, target).operation.name == operation
 
 
-def test_keys_are_taken_as_they_are():
+def test_object_keys_are_not_normalized():
     """Two slashes are two, and an encoded one is one too."""
-    assert parsed("GET", "/bucket/a%20b//c%2Fd/..").target == ObjectName("bucket", "a b//c/d/..")
+    assert parse_sample_request("GET", "/bucket/a%20b//c%2Fd/..").target == ObjectName("bucket", "a b//c/d/..")
 
 
 def test_a_bucket_can_be_in_the_host_name():
     """Clients write it before the name of the service, with any port."""
     for host in ("bucket.storage.example", "bucket.storage.example:7680", "bucket.STORAGE.example"):
-        assert parsed("GET", "/key", {"host": host}).target == ObjectName("bucket", "key")
-    assert parsed("GET", "/bucket/key", {"host": "otherstorage.example"}).target == ObjectName("bucket", "key")
+        assert parse_sample_request("GET", "/key", {"host": host}).target == ObjectName("bucket", "key")
+    assert parse_sample_request("GET", "/bucket/key", {"host": "otherstorage.example"}).target == ObjectName(
+        "bucket", "key"
+    )
 
 
 def test_copies_name_their_source():
     """With its version, and each operation separately."""
-    copy = parsed("PUT", "/bucket/new", {"x-amz-copy-source": "/other/old%2Fone?versionId=7"})
+    copy = parse_sample_request("PUT", "/bucket/new", {"x-amz-copy-source": "/other/old%2Fone?versionId=7"})
     assert (copy.operation.name, copy.source) == ("CopyObject", ObjectName("other", "old/one", "7"))
-    part = parsed("PUT", "/bucket/new?partNumber=2&uploadId=x", {"x-amz-copy-source": "other/old"})
+    part = parse_sample_request("PUT", "/bucket/new?partNumber=2&uploadId=x", {"x-amz-copy-source": "other/old"})
     assert part.operation.name == "UploadPartCopy"
-    spaces = parsed("PUT", "/bucket/new", {"x-amz-copy-source": "other/a+b%20c%2B"})
+    spaces = parse_sample_request("PUT", "/bucket/new", {"x-amz-copy-source": "other/a+b%20c%2B"})
     assert spaces.source == ObjectName("other", "a b c+")
 
 
-def test_a_presigned_url_says_what_headers_say():
+def test_parameters_of_a_presigned_url_are_equivalent_to_headers():
     """Clients that sign for others move them there."""
-    request = parsed("PUT", "/bucket/new?X-Amz-Signature=a&x-amz-copy-source=bucket%2Fold&X-Amz-Meta-Color=blue")
+    request = parse_sample_request(
+        "PUT", "/bucket/new?X-Amz-Signature=a&x-amz-copy-source=bucket%2Fold&X-Amz-Meta-Color=blue"
+    )
     assert (request.operation.name, request.source) == ("CopyObject", ObjectName("bucket", "old"))
     assert request.headers["x-amz-meta-color"] == "blue"
     assert not request.parameters
@@ -91,8 +95,8 @@ def test_a_presigned_url_says_what_headers_say():
         ("GET", "/bucket/key?AWSAccessKeyId=AKIA&Signature=a&Expires=1", {}, "InvalidRequest"),
     ],
 )
-def test_what_is_not_offered_is_refused(method, target, headers, code):
+def test_unsupported_requests_are_rejected(method, target, headers, code):
     """Ignoring it would make another request of it."""
     with pytest.raises(ServiceError) as refused:
-        parsed(method, target, headers)
+        parse_sample_request(method, target, headers)
     assert refused.value.code == code

@@ -30,13 +30,13 @@ class Importer:
         """Return a new key without material."""
         return self.service.create(origin="EXTERNAL", **members)
 
-    def imported(self, material: bytes = FIRST_MATERIAL, **members: Any) -> KeyId:
+    def create_key_with_material(self, material: bytes = FIRST_MATERIAL, **members: Any) -> KeyId:
         """Return a new key with this material, which does not expire."""
         key_id = self.create_pending_key(**members)
         self.put(key_id, material, **NO_EXPIRATION)
         return key_id
 
-    def parameters(self, key_id: str, algorithm: str = OAEP_256, spec: str = "RSA_2048") -> Any:
+    def get_import_parameters(self, key_id: str, algorithm: str = OAEP_256, spec: str = "RSA_2048") -> Any:
         """Return an import token and a wrapping key."""
         return self.call("GetParametersForImport", key_id=key_id, wrapping_algorithm=algorithm, wrapping_key_spec=spec)
 
@@ -44,7 +44,7 @@ class Importer:
         self, key_id: str, material: bytes, algorithm: str = OAEP_256, spec: str = "RSA_2048", /, **members: Any
     ) -> Any:
         """Wrap and import material."""
-        given = self.parameters(key_id, algorithm, spec)
+        given = self.get_import_parameters(key_id, algorithm, spec)
         return self.send(
             key_id, given.import_token, wrap_key_material(given.public_key, algorithm, material), **members
         )
@@ -67,11 +67,11 @@ class Importer:
         """Return the key's description."""
         return self.call("DescribeKey", key_id=key_id).key_metadata
 
-    def state(self, key_id: str) -> str:
+    def get_key_state(self, key_id: str) -> str:
         """Return the key state."""
         return str(self.describe(key_id).key_state)
 
-    def materials(self, key_id: str) -> list[Any]:
+    def list_materials(self, key_id: str) -> list[Any]:
         """List all materials of a key."""
         listed = self.call("ListKeyRotations", key_id=key_id, include_key_material="ALL_KEY_MATERIAL").rotations
         return list(listed)

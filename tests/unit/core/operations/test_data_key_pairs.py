@@ -7,10 +7,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from keystead.core.keys.specs import UNSUPPORTED_KEY_SPECS
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
-from tests.simulators.operations import SimulatedService, refused
+from tests.simulators.operations import SimulatedService, expect_service_error
 
 SPECS = [spec for spec in get_args(DataKeyPairSpec) if spec not in UNSUPPORTED_KEY_SPECS]
-BOTH = ("GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext")
+KEY_PAIR_OPERATIONS = ("GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext")
 CONTEXT = {"a": "1"}
 
 
@@ -20,7 +20,7 @@ def service() -> SimulatedService:
     return SimulatedService()
 
 
-def public_of(private_key: bytes) -> bytes:
+def derive_public_key(private_key: bytes) -> bytes:
     """Return the public key of a PKCS #8 private key in DER."""
     return (
         load_der_private_key(private_key, None)
@@ -43,20 +43,20 @@ def test_a_data_key_pair_has_plaintext_and_ciphertext(service: SimulatedService,
         "key_pair_spec",
         "key_material_id",
     )
-    assert public_of(bytes(answer.private_key_plaintext)) == answer.public_key
+    assert derive_public_key(bytes(answer.private_key_plaintext)) == answer.public_key
     assert (
         service.decrypt(answer.private_key_ciphertext_blob, encryption_context=CONTEXT) == answer.private_key_plaintext
     )
-    with refused("InvalidCiphertextException"):
+    with expect_service_error("InvalidCiphertextException"):
         service.decrypt(answer.private_key_ciphertext_blob)
-    assert (answer.key_id, answer.key_pair_spec) == (service.key_metadata(key_id).arn, spec)
-    assert answer.key_material_id == service.key_metadata(key_id).newest_version.material_id.hex()
+    assert (answer.key_id, answer.key_pair_spec) == (service.read_key_metadata(key_id).arn, spec)
+    assert answer.key_material_id == service.read_key_metadata(key_id).newest_version.material_id.hex()
     assert isinstance(answer.private_key_plaintext, bytearray)
 
 
 def test_the_plaintext_can_be_omitted(service: SimulatedService) -> None:
     """The response then has only the ciphertext."""
-    answer = service.call(BOTH[1], key_id=service.create(), key_pair_spec="ECC_NIST_P256")
+    answer = service.call(KEY_PAIR_OPERATIONS[1], key_id=service.create(), key_pair_spec="ECC_NIST_P256")
     assert answer.list_present_members() == (
         "private_key_ciphertext_blob",
         "public_key",
@@ -64,23 +64,23 @@ def test_the_plaintext_can_be_omitted(service: SimulatedService) -> None:
         "key_pair_spec",
         "key_material_id",
     )
-    assert public_of(service.decrypt(answer.private_key_ciphertext_blob)) == answer.public_key
+    assert derive_public_key(service.decrypt(answer.private_key_ciphertext_blob)) == answer.public_key
 
 
-@pytest.mark.parametrize("operation", BOTH)
+@pytest.mark.parametrize("operation", KEY_PAIR_OPERATIONS)
 def test_unsupported_key_pairs_are_refused(service: SimulatedService, operation: str) -> None:
     """Unsupported specs, asymmetric KMS keys, and dry runs."""
     key_id = service.create()
     for spec in ("SM2", "ML_KEM_512"):
-        with refused("UnsupportedOperationException", f"KeyPairSpec {spec} is not supported."):
+        with expect_service_error("UnsupportedOperationException", f"KeyPairSpec {spec} is not supported."):
             service.call(operation, key_id=key_id, key_pair_spec=spec)
     signing = service.create(key_spec="ECC_NIST_P256", key_usage="SIGN_VERIFY")
-    message = f"{service.key_metadata(signing).arn} key usage is SIGN_VERIFY which is not valid for {operation}."
-    with refused("InvalidKeyUsageException", message):
+    message = f"{service.read_key_metadata(signing).arn} key usage is SIGN_VERIFY which is not valid for {operation}."
+    with expect_service_error("InvalidKeyUsageException", message):
         service.call(operation, key_id=signing, key_pair_spec="ECC_NIST_P256")
-    with refused("DryRunOperationException"):
+    with expect_service_error("DryRunOperationException"):
         service.call(operation, key_id=key_id, key_pair_spec="ECC_NIST_P384", dry_run=True)
-    values = service.authorizer.conditions()
+    values = service.authorizer.get_condition_values()
     assert (values["kms:datakeypairspec"], values["kms:encryptionalgorithm"]) == ("ECC_NIST_P384", "SYMMETRIC_DEFAULT")
 
 

@@ -20,10 +20,10 @@ from tests.simulators.key_stores import (
     HSM_STORE_PARAMETERS,
     XKS_STORE_PARAMETERS,
     SimulatedKeyStores,
-    simulated_key_stores,
+    run_simulated_key_stores,
 )
-from tests.simulators.operations import OTHER_ACCOUNT, SimulatedService, refused
-from tests.simulators.parties import person
+from tests.simulators.operations import OTHER_ACCOUNT, SimulatedService, expect_service_error
+from tests.simulators.parties import make_person
 
 SECRET = b"attack at dawn"
 
@@ -37,7 +37,7 @@ def service() -> SimulatedService:
 @pytest.fixture
 def stores(service: SimulatedService) -> Iterator[SimulatedKeyStores]:
     """The key store service, without key stores."""
-    with simulated_key_stores(service) as stores:
+    with run_simulated_key_stores(service) as stores:
         yield stores
 
 
@@ -53,7 +53,7 @@ def key(service: SimulatedService, store: str) -> KeyId:
     return service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store)
 
 
-def external(stores: SimulatedKeyStores) -> dict[str, Any]:
+def make_external_key_parameters(stores: SimulatedKeyStores) -> dict[str, Any]:
     """Return the members of CreateKey for a key in a new external key store."""
     return {
         "origin": "EXTERNAL_KEY_STORE",
@@ -78,7 +78,7 @@ def test_a_key_in_a_key_store_encrypts_twice(service: SimulatedService, stores: 
     (inner,) = [request.content for request in stores.carried if request.operation == "Encrypt"]
     assert isinstance(decode_any_blob(ciphertext), KeyStoreCiphertextBlob)
     assert isinstance(decode_any_blob(inner), CiphertextBlob)
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(inner, encryption_context={"a": "b"})
 
 
@@ -96,9 +96,9 @@ def test_the_number_of_layers_cannot_be_changed(service: SimulatedService, key: 
     """Altering the prefix of a ciphertext makes decryption fail."""
     plain = service.create()
     ciphertext = service.encrypt(plain)
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(b"\x02" + ciphertext[1:])
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(b"\x01" + service.encrypt(key)[1:])
 
 
@@ -112,7 +112,7 @@ def test_the_inner_ciphertext_must_match_key_and_version(
         return structs.replace(CiphertextBlob.decode(await decrypt(store, request)), version=2).encode()
 
     monkeypatch.setattr(stores.backing, "decrypt", lying)
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(ciphertext)
 
 
@@ -126,10 +126,10 @@ def test_describe_key_reports_the_key_store(service: SimulatedService, stores: S
     )
     assert told.current_key_material_id is None
     assert service.call("DescribeKey", key_id=told.key_id).key_metadata == told
-    members = external(stores)
+    members = make_external_key_parameters(stores)
     told = service.call("CreateKey", **members).key_metadata
     assert (told.cloud_hsm_cluster_id, told.xks_key_configuration.id) == (None, "payments")
-    with refused("XksKeyAlreadyInUseException"):
+    with expect_service_error("XksKeyAlreadyInUseException"):
         service.call("CreateKey", **members)
 
 
@@ -148,7 +148,7 @@ def test_the_key_is_in_the_key_store_that_the_owner_named(
 
 def test_the_origin_must_fit_the_key_store(service: SimulatedService, stores: SimulatedKeyStores, store: str) -> None:
     """Otherwise CreateKey is refused."""
-    with refused("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store."):
+    with expect_service_error("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store."):
         service.create(origin="EXTERNAL_KEY_STORE", custom_key_store_id=store, xks_key_id="payments")
     assert not stores.backing.keys
 
@@ -158,16 +158,16 @@ def test_a_key_is_unavailable_while_its_key_store_is_disconnected(
 ) -> None:
     """It can be described, disabled and deleted, but not used. Dry runs report that as well."""
     ciphertext = service.encrypt(key)
-    with refused("DryRunOperationException"):
+    with expect_service_error("DryRunOperationException"):
         service.encrypt(key, dry_run=True)
     disconnect(service, store)
     told = service.call("DescribeKey", key_id=key).key_metadata
     assert (told.key_state, told.enabled) == ("Unavailable", False)
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.decrypt(ciphertext)
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.encrypt(key, dry_run=True)
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.call("GenerateDataKey", key_id=key, key_spec="AES_256", dry_run=True)
     service.call("ScheduleKeyDeletion", key_id=key)
     assert service.call("DescribeKey", key_id=key).key_metadata.key_state == "PendingDeletion"
@@ -186,7 +186,7 @@ def test_a_key_whose_key_store_is_gone_is_unavailable(
     stores.register.remove(stores.register.stores[store])
     told = service.call("DescribeKey", key_id=key).key_metadata
     assert told.key_state == "Unavailable"
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.encrypt(key)
 
 
@@ -195,7 +195,7 @@ def test_keys_are_unavailable_without_configured_hsms(
 ) -> None:
     """The error tells the owner what is missing."""
     del stores.backings[CLOUDHSM_STORE_TYPE]
-    with refused("KMSInvalidStateException", KeyStoreFailure.NO_TOKEN.value.message):
+    with expect_service_error("KMSInvalidStateException", KeyStoreFailure.NO_TOKEN.value.message):
         service.encrypt(key)
 
 
@@ -205,9 +205,9 @@ def test_keys_are_unavailable_without_a_key_store_service(service: SimulatedServ
     service.key_stores = UnconfiguredKeyStoreClient()
     told = service.call("DescribeKey", key_id=key).key_metadata
     assert told.key_state == "Unavailable"
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.encrypt(key)
-    with refused("KMSInvalidStateException", f"{told.arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is unavailable."):
         service.decrypt(ciphertext)
     assert service.call("DescribeCustomKeyStores").custom_key_stores == []
 
@@ -219,22 +219,22 @@ def test_keys_can_be_deleted_without_a_key_store_service(service: SimulatedServi
     service.call("CancelKeyDeletion", key_id=key)
     service.call("ScheduleKeyDeletion", key_id=key)
     service.call("Keystead.ShredKey", key_id=key)
-    assert service.key_metadata(key).shredded
+    assert service.read_key_metadata(key).shredded
 
 
 def test_a_disabled_key_in_a_disconnected_key_store_is_unavailable(
     service: SimulatedService, store: str, key: KeyId
 ) -> None:
     """Grants can still be created. When the key store is connected again, the key is disabled."""
-    arn = service.key_metadata(key).arn
+    arn = service.read_key_metadata(key).arn
     service.call("DisableKey", key_id=key)
     disconnect(service, store)
-    with refused("KMSInvalidStateException", f"{arn} is unavailable."):
+    with expect_service_error("KMSInvalidStateException", f"{arn} is unavailable."):
         service.encrypt(key)
     grantee = f"arn:aws:iam::{OTHER_ACCOUNT}:root"
     service.call("CreateGrant", key_id=key, grantee_principal=grantee, operations=["Encrypt"])
     service.call("ConnectCustomKeyStore", custom_key_store_id=store)
-    with refused("DisabledException", f"{arn} is disabled."):
+    with expect_service_error("DisabledException", f"{arn} is disabled."):
         service.encrypt(key)
 
 
@@ -254,8 +254,8 @@ def test_unsupported_operations_on_key_store_keys_are_refused(
     service: SimulatedService, key: KeyId, operation: str, members: dict[str, Any]
 ) -> None:
     """Rotation and data key pairs."""
-    message = f"{service.key_metadata(key).arn} origin is AWS_CLOUDHSM which is not valid for this operation."
-    with refused("UnsupportedOperationException", message):
+    message = f"{service.read_key_metadata(key).arn} origin is AWS_CLOUDHSM which is not valid for this operation."
+    with expect_service_error("UnsupportedOperationException", message):
         service.call(operation, key_id=key, **members)
 
 
@@ -265,10 +265,10 @@ def test_random_bytes_do_not_depend_on_the_key_store_alone(service: SimulatedSer
         bytes(service.call("GenerateRandom", number_of_bytes=32, custom_key_store_id=store).plaintext) for _ in range(2)
     )
     assert len({first, second, bytes(32)}) == 3
-    with refused("CustomKeyStoreNotFoundException"):
+    with expect_service_error("CustomKeyStoreNotFoundException"):
         service.call("GenerateRandom", OTHER_ACCOUNT, number_of_bytes=32, custom_key_store_id=store)
     disconnect(service, store)
-    with refused("CustomKeyStoreInvalidStateException"):
+    with expect_service_error("CustomKeyStoreInvalidStateException"):
         service.call("GenerateRandom", number_of_bytes=32, custom_key_store_id=store)
 
 
@@ -291,7 +291,7 @@ def test_a_key_store_with_keys_cannot_be_deleted(
     service.call("CancelKeyDeletion", key_id=key)
     service.clock += 8 * DAY_MS
     stores.reconcile()
-    with refused("CustomKeyStoreHasCMKsException"):
+    with expect_service_error("CustomKeyStoreHasCMKsException"):
         service.call("DeleteCustomKeyStore", custom_key_store_id=store)
     service.call("Keystead.ShredKey", key_id=key)
     stores.reconcile()
@@ -301,11 +301,11 @@ def test_a_key_store_with_keys_cannot_be_deleted(
 
 def test_an_external_key_can_be_reused_after_deletion(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """A late use of the deleted key has no effect."""
-    members = external(stores)
+    members = make_external_key_parameters(stores)
     first = service.create(**members)
     service.clock += DAY_MS
     stores.reconcile()
-    with refused("XksKeyAlreadyInUseException"):
+    with expect_service_error("XksKeyAlreadyInUseException"):
         service.create(**members)
     record = service.records[first]
     service.call("Keystead.ShredKey", key_id=first)
@@ -320,7 +320,7 @@ def test_deleted_keys_are_released_with_one_write(
     service: SimulatedService, stores: SimulatedKeyStores, store: str, key: KeyId
 ) -> None:
     """For all key stores together, because requests wait for the disk."""
-    members = external(stores)
+    members = make_external_key_parameters(stores)
     service.call("Keystead.ShredKey", key_id=key)
     for name in ("one", "two"):
         service.call("Keystead.ShredKey", key_id=service.create(**members | {"xks_key_id": name}))
@@ -386,9 +386,9 @@ def test_errors_tell_clients_whether_to_retry(
 ) -> None:
     """SDKs retry timeouts, and no other error of a key store."""
     stores.backing.failure = failure
-    with refused(codes[0], failure.value.message):
+    with expect_service_error(codes[0], failure.value.message):
         service.encrypt(key)
-    with refused(codes[1], failure.value.message):
+    with expect_service_error(codes[1], failure.value.message):
         service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store)
 
 
@@ -430,7 +430,7 @@ def test_a_key_created_late_is_registered_on_first_use(
     service.records |= written
     service.encrypt(key)
     disconnect(service, store)
-    with refused("CustomKeyStoreHasCMKsException"):
+    with expect_service_error("CustomKeyStoreHasCMKsException"):
         service.call("DeleteCustomKeyStore", custom_key_store_id=store)
 
 
@@ -438,16 +438,16 @@ def test_each_key_store_has_a_request_quota(
     service: SimulatedService, stores: SimulatedKeyStores, store: str, key: KeyId
 ) -> None:
     """For keys and random bytes together. Refused requests do not count."""
-    other = service.create(**external(stores))
+    other = service.create(**make_external_key_parameters(stores))
     stores.rate = 3
     stores.start()
     ciphertext = service.encrypt(key)
     assert service.decrypt(ciphertext) == SECRET
     service.call("GenerateRandom", number_of_bytes=1, custom_key_store_id=store)
     for _ in range(2):
-        with refused("ThrottlingException"):
+        with expect_service_error("ThrottlingException"):
             service.decrypt(ciphertext)
-        with refused("ThrottlingException"):
+        with expect_service_error("ThrottlingException"):
             service.call("GenerateRandom", number_of_bytes=1, custom_key_store_id=store)
     service.encrypt(other)
     service.clock += 334
@@ -460,26 +460,29 @@ def test_no_key_store_request_is_sent_for_unauthorized_callers(
     """The module authorizes the request first."""
     service.authorizer.denied = {"kms:Encrypt", "kms:CreateCustomKeyStore"}
     stores.carried.clear()
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.encrypt(key)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.call("CreateCustomKeyStore", **HSM_STORE_PARAMETERS)
     assert stores.carried == []
 
 
-def _forged(answer: bytes) -> bytes:
+def _corrupt_signature(answer: bytes) -> bytes:
     return answer[:-1] + bytes((answer[-1] ^ 1,))
 
 
-def _another_service(answer: bytes) -> bytes:
-    return sign_response(KeyStoreResponse(request=answer[2:-64]), person("stranger").key.sign_ed25519)
+def _sign_as_another_service(answer: bytes) -> bytes:
+    return sign_response(KeyStoreResponse(request=answer[2:-64]), make_person("stranger").key.sign_ed25519)
 
 
-HOSTILE = {"a changed signature": (_forged, SignatureError), "another service": (_another_service, SignatureError)}
+FORGED_RESPONSE_CASES = {
+    "a changed signature": (_corrupt_signature, SignatureError),
+    "another service": (_sign_as_another_service, SignatureError),
+}
 
 
-@pytest.mark.parametrize(("tamper", "refusal"), HOSTILE.values(), ids=HOSTILE)
-def test_a_front_end_cannot_forge_key_store_answers(
+@pytest.mark.parametrize(("tamper", "refusal"), FORGED_RESPONSE_CASES.values(), ids=FORGED_RESPONSE_CASES)
+def test_a_front_end_cannot_forge_key_store_responses(
     service: SimulatedService, stores: SimulatedKeyStores, key: KeyId, tamper: Any, refusal: type[Refusal]
 ) -> None:
     """The key store service must have signed them."""
@@ -488,7 +491,7 @@ def test_a_front_end_cannot_forge_key_store_answers(
         service.encrypt(key)
 
 
-def test_a_key_store_answer_cannot_be_replayed(
+def test_a_key_store_response_cannot_be_replayed(
     service: SimulatedService, stores: SimulatedKeyStores, key: KeyId
 ) -> None:
     """Disconnecting a key store therefore takes effect."""

@@ -9,8 +9,8 @@ import pytest
 from keystead.core.operations.paging import PAGE_SIZES, decode_marker, encode_marker
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.identifiers import KeyId
-from tests.simulators.key_stores import simulated_key_stores
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
+from tests.simulators.key_stores import run_simulated_key_stores
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, expect_service_error
 
 ANOTHER_KEY = "99999999-9999-8999-8999-999999999999"
 LISTS = {
@@ -28,11 +28,11 @@ def service() -> Iterator[SimulatedService]:
         service.call("CreateAlias", alias_name=f"alias/{6 - number}", target_key_id=key_id)
     theirs = service.create(OTHER_ACCOUNT)
     service.call("CreateAlias", OTHER_ACCOUNT, alias_name="alias/theirs", target_key_id=theirs)
-    with simulated_key_stores(service):
+    with run_simulated_key_stores(service):
         yield service
 
 
-def _pages(service: SimulatedService, operation: str, **members: Any) -> list[Any]:
+def _fetch_all_pages(service: SimulatedService, operation: str, **members: Any) -> list[Any]:
     answers = [service.call(operation, **members)]
     while answers[-1].truncated:
         answers.append(service.call(operation, marker=answers[-1].next_marker, **members))
@@ -44,7 +44,7 @@ def _pages(service: SimulatedService, operation: str, **members: Any) -> list[An
 def test_pages_contain_every_entry_once(service: SimulatedService, operation: str, limit: int | None) -> None:
     """In order, for all page sizes. A full last page has no marker."""
     entries, name = LISTS[operation]
-    pages = _pages(service, operation, limit=limit)
+    pages = _fetch_all_pages(service, operation, limit=limit)
     assert [len(getattr(page, entries)) for page in pages[:-1]] == [limit] * (len(pages) - 1)
     assert pages[-1].next_marker is None
     shown = [getattr(entry, name) for page in pages for entry in getattr(page, entries)]
@@ -58,7 +58,7 @@ def test_keys_are_listed_whatever_their_state(service: SimulatedService) -> None
     entries = service.call("ListKeys").keys
     service.call("ScheduleKeyDeletion", key_id=entries[0].key_id)
     assert service.call("ListKeys").keys == entries
-    assert [entry.key_arn for entry in entries] == [service.key_metadata(entry.key_id).arn for entry in entries]
+    assert [entry.key_arn for entry in entries] == [service.read_key_metadata(entry.key_id).arn for entry in entries]
 
 
 def test_there_are_no_shared_keys(service: SimulatedService) -> None:
@@ -71,15 +71,15 @@ def test_there_are_no_shared_keys(service: SimulatedService) -> None:
 def test_lists_of_one_key_have_pages(service: SimulatedService) -> None:
     """Tags and policy names."""
     key_id = service.call("ListKeys").keys[1].key_id
-    pages = _pages(service, "ListResourceTags", key_id=key_id, limit=3)
+    pages = _fetch_all_pages(service, "ListResourceTags", key_id=key_id, limit=3)
     assert [[tag.tag_key for tag in page.tags] for page in pages] == [["0", "1", "2"], ["3", "4", "5"], ["6"]]
-    (only,) = _pages(service, "ListKeyPolicies", key_id=key_id, limit=1)
+    (only,) = _fetch_all_pages(service, "ListKeyPolicies", key_id=key_id, limit=1)
     assert only.policy_names == ["default"]
-    (only,) = _pages(service, "ListAliases", key_id=key_id, limit=1)
+    (only,) = _fetch_all_pages(service, "ListAliases", key_id=key_id, limit=1)
     assert len(only.aliases) == 1
 
 
-def _key_of_four(service: SimulatedService) -> KeyId:
+def _create_key_with_four_of_each(service: SimulatedService) -> KeyId:
     """Return a key with four aliases, tags, grants and rotations."""
     key_id = service.create(tags=[Tag(tag_key=str(number), tag_value="") for number in (3, 1, 2, 0)])
     for number in (3, 1, 2, 0):
@@ -90,7 +90,7 @@ def _key_of_four(service: SimulatedService) -> KeyId:
     return key_id
 
 
-ENDED = {
+DELETABLE_ENTRY_CASES = {
     "ListAliases": ("aliases", "alias_name", lambda service, _, name: service.call("DeleteAlias", alias_name=name)),
     "ListGrants": (
         "grants",
@@ -106,12 +106,12 @@ ENDED = {
 """What a key has of which a page may have shown some that is gone when the next one is asked for."""
 
 
-@pytest.mark.parametrize("operation", ENDED)
+@pytest.mark.parametrize("operation", DELETABLE_ENTRY_CASES)
 def test_no_entry_is_skipped_when_those_before_it_are_deleted(operation: str) -> None:
     """A marker names the last listed entry, even if that no longer exists."""
     service = SimulatedService()
-    key_id = _key_of_four(service)
-    entries, name, end = ENDED[operation]
+    key_id = _create_key_with_four_of_each(service)
+    entries, name, end = DELETABLE_ENTRY_CASES[operation]
     whole = [getattr(entry, name) for entry in getattr(service.call(operation, key_id=key_id), entries)]
     shown, marker = [], None
     while True:
@@ -128,15 +128,15 @@ def test_no_entry_is_skipped_when_those_before_it_are_deleted(operation: str) ->
 def test_a_rotation_between_two_pages_is_listed() -> None:
     """After the existing ones, each once."""
     service = SimulatedService()
-    key_id = _key_of_four(service)
+    key_id = _create_key_with_four_of_each(service)
     first = service.call("ListKeyRotations", key_id=key_id, limit=3)
     service.call("RotateKeyOnDemand", key_id=key_id)
     rest = service.call("ListKeyRotations", key_id=key_id, marker=first.next_marker)
     shown = [entry.key_material_id for entry in (*first.rotations, *rest.rotations)]
-    assert shown == [one.material_id.hex() for one in service.key_metadata(key_id).versions[1:]]
+    assert shown == [one.material_id.hex() for one in service.read_key_metadata(key_id).versions[1:]]
 
 
-def _members(service: SimulatedService, operation: str) -> dict[str, Any]:
+def _make_request_members(service: SimulatedService, operation: str) -> dict[str, Any]:
     if operation in {*LISTS, "DescribeCustomKeyStores", "Keystead.SearchKeys"}:
         return {}
     if operation == "ListRetirableGrants":
@@ -147,13 +147,13 @@ def _members(service: SimulatedService, operation: str) -> dict[str, Any]:
 @pytest.mark.parametrize("operation", PAGE_SIZES)
 def test_page_sizes_have_a_maximum(service: SimulatedService, operation: str) -> None:
     """The message is that of a violated constraint."""
-    members, most = _members(service, operation), PAGE_SIZES[operation].maximum
+    members, most = _make_request_members(service, operation), PAGE_SIZES[operation].maximum
     service.call(operation, limit=most, **members)
     message = (
         f"1 validation error detected: Value '{most + 1}' at 'limit' "
         f"failed to satisfy constraint: Member must have value less than or equal to {most}"
     )
-    with refused("ValidationException", message):
+    with expect_service_error("ValidationException", message):
         service.call(operation, limit=most + 1, **members)
 
 
@@ -176,8 +176,8 @@ def test_markers_of_other_lists_are_refused(service: SimulatedService, operation
         urlsafe_b64encode(f"1/{operation}/1".encode()).decode().rstrip("="),
     )
     for marker in wrong:
-        with refused("InvalidMarkerException", None):
-            service.call(operation, marker=marker, **_members(service, operation))
+        with expect_service_error("InvalidMarkerException", None):
+            service.call(operation, marker=marker, **_make_request_members(service, operation))
 
 
 def test_lists_of_an_account_accept_markers_of_version_0_1_0(service: SimulatedService) -> None:
@@ -192,22 +192,22 @@ def test_markers_differ_for_aliases_of_a_key_and_of_the_account(service: Simulat
     """Neither works for the other list."""
     of_all = service.call("ListAliases", limit=1).next_marker
     key_id = service.call("ListKeys").keys[1].key_id
-    with refused("InvalidMarkerException", None):
+    with expect_service_error("InvalidMarkerException", None):
         service.call("ListAliases", key_id=key_id, marker=of_all)
     own = SimulatedService()
-    of_one = own.call("ListAliases", key_id=_key_of_four(own), limit=1).next_marker
-    with refused("InvalidMarkerException", None):
+    of_one = own.call("ListAliases", key_id=_create_key_with_four_of_each(own), limit=1).next_marker
+    with expect_service_error("InvalidMarkerException", None):
         own.call("ListAliases", marker=of_one)
 
 
 def test_an_altered_marker_is_refused() -> None:
     """Also with additional characters, where any text may be the name of an entry."""
     service = SimulatedService()
-    key_id = _key_of_four(service)
-    for operation in ENDED:
+    key_id = _create_key_with_four_of_each(service)
+    for operation in DELETABLE_ENTRY_CASES:
         marker = service.call(operation, key_id=key_id, limit=1).next_marker
         for wrong in (f"{marker}AAAA", marker[4:], marker.swapcase()):
-            with refused("InvalidMarkerException", None):
+            with expect_service_error("InvalidMarkerException", None):
                 service.call(operation, key_id=key_id, marker=wrong)
 
 

@@ -15,17 +15,21 @@ from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.errors import ServiceError
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
-from tests.unit.services.security_module.test_signers import REQUESTS, UNNAMED
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, expect_service_error
+from tests.unit.services.security_module.test_signers import OPERATIONS_WITHOUT_KEY_ID, REQUESTS
 
 KEY_MEMBERS = ("KeyId", "TargetKeyId", "DestinationKeyId", "NewKeyId")
-TWO_KEYS = {"ReEncrypt": "DestinationKeyId", "Keystead.ReKey": "NewKeyId", "Keystead.ReKeyBatch": "NewKeyId"}
-READING = {
+SECOND_KEY_MEMBER_BY_OPERATION = {
+    "ReEncrypt": "DestinationKeyId",
+    "Keystead.ReKey": "NewKeyId",
+    "Keystead.ReKeyBatch": "NewKeyId",
+}
+READ_ONLY_REQUESTS = {
     name: {"Actions": ["kms:Decrypt"]} if name == "Keystead.CheckPermissions" else {}
     for name, row in OPERATIONS.items()
     if row.effect == "reading" and "key_id" in row.request.__struct_fields__
 }
-NAMING_A_KEY = {name: one for name, one in (REQUESTS | READING).items() if name != "Keystead.CreateKey"}
+REQUESTS_WITH_KEY = {name: one for name, one in (REQUESTS | READ_ONLY_REQUESTS).items() if name != "Keystead.CreateKey"}
 
 
 def build_policy(account: str, *actions: str) -> str:
@@ -64,7 +68,9 @@ class TwoAccounts:
         aliases = {alias: key_id for alias, key_id in self.service.aliases.items() if key_id not in gone}
         service = dataclasses.replace(self.service, records=records, aliases=aliases, proofs=1000)
         try:
-            return service.answer(action, decode_request(action, json.dumps(members).encode()), service.claims(action))
+            return service.call_with_claims(
+                action, decode_request(action, json.dumps(members).encode()), service.make_claims(action)
+            )
         except ServiceError as error:
             return error.code, error.message
 
@@ -77,7 +83,7 @@ def accounts() -> TwoAccounts:
 
 def build_members(action: str, key: str, ciphertext: str) -> dict[str, Any]:
     """Return a request that names this key."""
-    members = dict(NAMING_A_KEY[action]) | ({} if action in UNNAMED else {"KeyId": key})
+    members = dict(REQUESTS_WITH_KEY[action]) | ({} if action in OPERATIONS_WITHOUT_KEY_ID else {"KeyId": key})
     filled = dict.fromkeys(KEY_MEMBERS, key) | {"CiphertextBlob": ciphertext, "Policy": build_policy(ACCOUNT, "*")}
     members = {name: filled.get(name, value) for name, value in members.items()}
     if any("CiphertextBlob" in item for item in members.get("Items", ())):
@@ -85,14 +91,14 @@ def build_members(action: str, key: str, ciphertext: str) -> dict[str, Any]:
     return members
 
 
-@pytest.mark.parametrize("action", NAMING_A_KEY)
+@pytest.mark.parametrize("action", REQUESTS_WITH_KEY)
 def test_a_key_of_another_account_is_refused_like_a_missing_one(accounts: TwoAccounts, action: str) -> None:
     for name in ("foreign-target", "foreign-alias"):
         members = build_members(action, accounts.arns[name], accounts.ciphertexts["own"])
         assert accounts.send(action, members, ()) == accounts.send(action, members, ("foreign-target",))
 
 
-@pytest.mark.parametrize("action", TWO_KEYS)
+@pytest.mark.parametrize("action", SECOND_KEY_MEMBER_BY_OPERATION)
 def test_the_other_key_of_a_request_reveals_nothing(accounts: TwoAccounts, action: str) -> None:
     for source, target in product(accounts.ciphertexts, ("foreign-target", "foreign-alias", "own-missing")):
         members = build_members(action, accounts.arns[target], accounts.ciphertexts[source])
@@ -125,7 +131,7 @@ def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account
 
 def test_a_policy_that_would_be_too_long_as_it_is_stored_is_refused() -> None:
     service = create_service_with_user(f"arn:aws:iam::{OTHER_ACCOUNT}:user/carol")
-    with refused("LimitExceededException"):
+    with expect_service_error("LimitExceededException"):
         service.create(
             policy=build_policy(CAROL_ID, "kms:*").ljust(MAX_POLICY_BYTES), bypass_policy_lockout_safety_check=True
         )

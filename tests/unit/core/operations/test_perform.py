@@ -21,12 +21,12 @@ from keystead.core.protocols.aws_json.shapes import (
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS
 from keystead.errors import ProofReplayed, RecordError
 from keystead.identifiers import AliasName, KeyId, Region, root_arn
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, expect_service_error
 
 Fetched = Callable[[tuple[KeyRecord, ...]], tuple[KeyRecord, ...]]
 
 
-class Stage:
+class ThreeKeySetup:
     """Two keys of one account with an alias each, one of another account, and a front end that may send any of them."""
 
     def __init__(self) -> None:
@@ -36,20 +36,23 @@ class Stage:
         service.call("CreateAlias", alias_name="alias/two", target_key_id=self.two)
         self.ciphertext = service.encrypt(self.one)
 
-    def sends(self, *keys: KeyId) -> None:
+    def set_sent_records(self, *keys: KeyId) -> None:
         """Make the front end send these records for every request."""
         self.service.tamper = lambda _: tuple(self.service.records[key] for key in keys)
 
 
 @pytest.fixture
-def stage() -> Stage:
+def stage() -> ThreeKeySetup:
     """Three keys."""
-    return Stage()
+    return ThreeKeySetup()
 
 
-REQUESTS: dict[str, tuple[str, Callable[[Stage], dict[str, Any]]]] = {
+REQUESTS: dict[str, tuple[str, Callable[[ThreeKeySetup], dict[str, Any]]]] = {
     "a key by id": ("Encrypt", lambda stage: {"key_id": stage.one, "plaintext": b"x"}),
-    "a key by ARN": ("Encrypt", lambda stage: {"key_id": stage.service.key_metadata(stage.one).arn, "plaintext": b"x"}),
+    "a key by ARN": (
+        "Encrypt",
+        lambda stage: {"key_id": stage.service.read_key_metadata(stage.one).arn, "plaintext": b"x"},
+    ),
     "a key by alias": ("Encrypt", lambda stage: {"key_id": "alias/one", "plaintext": b"x"}),
     "a key by alias ARN": (
         "Encrypt",
@@ -65,23 +68,23 @@ REQUESTS: dict[str, tuple[str, Callable[[Stage], dict[str, Any]]]] = {
 
 @pytest.mark.parametrize(("operation", "members"), REQUESTS.values(), ids=REQUESTS)
 def test_records_of_other_keys_are_refused(
-    stage: Stage, operation: str, members: Callable[[Stage], dict[str, Any]]
+    stage: ThreeKeySetup, operation: str, members: Callable[[ThreeKeySetup], dict[str, Any]]
 ) -> None:
     """Of any account; and so are missing and additional records."""
     asked = members(stage)
     for keys in ((stage.two,), (stage.theirs,), (), (stage.one, stage.one)):
-        stage.sends(*keys)
+        stage.set_sent_records(*keys)
         before = stage.service.vault.opened + len(keys)
         stage.service.authorizer.asked.clear()
         with pytest.raises(RecordError):
             stage.service.call(operation, **asked)
         assert stage.service.vault.opened == before
         assert stage.service.authorizer.asked == []
-    stage.sends(stage.one)
+    stage.set_sent_records(stage.one)
     stage.service.call(operation, **asked)
 
 
-def test_two_keys_cannot_be_swapped(stage: Stage) -> None:
+def test_two_keys_cannot_be_swapped(stage: ThreeKeySetup) -> None:
     """Source and destination, current and new target."""
     requests: dict[str, dict[str, Any]] = {
         "ReEncrypt": {"ciphertext_blob": stage.ciphertext, "destination_key_id": stage.two},
@@ -89,18 +92,18 @@ def test_two_keys_cannot_be_swapped(stage: Stage) -> None:
     }
     for operation, members in requests.items():
         for keys in ((stage.two, stage.one), (stage.one, stage.one), (stage.two, stage.two), (stage.one,)):
-            stage.sends(*keys)
+            stage.set_sent_records(*keys)
             with pytest.raises(RecordError):
                 stage.service.call(operation, **members)
-        stage.sends(stage.one, stage.two)
+        stage.set_sent_records(stage.one, stage.two)
         stage.service.call(operation, **members)
 
 
 @pytest.mark.parametrize("elsewhere", [{"region": Region("us-west-2")}, {"account": OTHER_ACCOUNT}])
-def test_a_key_of_another_region_or_account_is_refused(stage: Stage, elsewhere: dict[str, Any]) -> None:
+def test_a_key_of_another_region_or_account_is_refused(stage: ThreeKeySetup, elsewhere: dict[str, Any]) -> None:
     """Even with the same key id."""
     record = stage.service.records[stage.one]
-    metadata = msgspec.structs.replace(stage.service.key_metadata(stage.one), **elsewhere)
+    metadata = msgspec.structs.replace(stage.service.read_key_metadata(stage.one), **elsewhere)
     foreign = KeyRecord(
         stage.service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
@@ -123,30 +126,30 @@ PAGES: dict[str, Fetched] = {
 
 @pytest.mark.parametrize("fetched", PAGES.values(), ids=PAGES)
 @pytest.mark.parametrize("operation", ["ListKeys", "ListAliases"])
-def test_unsorted_pages_are_refused(stage: Stage, operation: str, fetched: Fetched) -> None:
+def test_unsorted_pages_are_refused(stage: ThreeKeySetup, operation: str, fetched: Fetched) -> None:
     """Keys and aliases must be sorted and unique."""
     stage.service.tamper = fetched
     with pytest.raises(RecordError):
         stage.service.call(operation, limit=1)
 
 
-def test_pages_have_at_most_one_extra_record(stage: Stage) -> None:
+def test_pages_have_at_most_one_extra_record(stage: ThreeKeySetup) -> None:
     """It tells that there is another page."""
-    stage.sends(*sorted((stage.one, stage.two, stage.service.create())))
+    stage.set_sent_records(*sorted((stage.one, stage.two, stage.service.create())))
     with pytest.raises(RecordError):
         stage.service.call("ListKeys", limit=1)
     assert stage.service.call("ListKeys", limit=2).truncated
 
 
 @pytest.mark.parametrize("operation", ["ListKeys", "ListAliases"])
-def test_keys_of_another_account_are_not_listed(stage: Stage, operation: str) -> None:
+def test_keys_of_another_account_are_not_listed(stage: ThreeKeySetup, operation: str) -> None:
     """A page with one is refused."""
     stage.service.tamper = lambda records: (*records[:-1], stage.service.records[stage.theirs])
     with pytest.raises(RecordError):
         stage.service.call(operation)
 
 
-def test_a_page_begins_after_its_marker(stage: Stage) -> None:
+def test_a_page_begins_after_its_marker(stage: ThreeKeySetup) -> None:
     """Earlier records are refused."""
     first = stage.service.call("ListKeys", limit=1)
     stage.service.tamper = lambda _: tuple(stage.service.records[key] for key in sorted((stage.one, stage.two)))
@@ -154,7 +157,7 @@ def test_a_page_begins_after_its_marker(stage: Stage) -> None:
         stage.service.call("ListKeys", limit=1, marker=first.next_marker)
 
 
-def test_the_alias_index_is_not_trusted(stage: Stage) -> None:
+def test_the_alias_index_is_not_trusted(stage: ThreeKeySetup) -> None:
     """If it is wrong, requests fail."""
     aliases = stage.service.aliases
     aliases[ACCOUNT, REGION, AliasName("alias/one")] = stage.two
@@ -166,11 +169,11 @@ def test_the_alias_index_is_not_trusted(stage: Stage) -> None:
         stage.service.call("ListAliases")
 
 
-def test_a_page_of_aliases_needs_one_name_per_record(stage: Stage) -> None:
+def test_a_page_of_aliases_needs_one_name_per_record(stage: ThreeKeySetup) -> None:
     """Other pages are refused."""
     service = stage.service
     key = service.open(service.records[stage.one])
-    claims = service.claims("ListAliases")
+    claims = service.make_claims("ListAliases")
     context = OperationContext(
         service.clock, claims, service.vault, service.authorizer, service.domain, service.replication
     )
@@ -179,79 +182,79 @@ def test_a_page_of_aliases_needs_one_name_per_record(stage: Stage) -> None:
         perform_operation(find_operation("ListAliases"), context, request, (key,))
 
 
-def test_unauthorized_callers_do_not_learn_the_key_state(stage: Stage) -> None:
+def test_unauthorized_callers_do_not_learn_the_key_state(stage: ThreeKeySetup) -> None:
     """Authorization comes first."""
     stage.service.call("DisableKey", key_id=stage.one)
     stage.service.authorizer.denied = {"kms:Encrypt"}
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         stage.service.encrypt(stage.one)
 
 
-def test_the_key_state_is_checked_before_the_request(stage: Stage) -> None:
+def test_the_key_state_is_checked_before_the_request(stage: ThreeKeySetup) -> None:
     """A disabled key is reported even if the request is invalid."""
     stage.service.call("DisableKey", key_id=stage.one)
-    with refused("DisabledException"):
+    with expect_service_error("DisabledException"):
         stage.service.encrypt(stage.one, encryption_algorithm="RSAES_OAEP_SHA_1")
 
 
-def test_a_proof_changes_a_key_once(stage: Stage) -> None:
+def test_a_proof_changes_a_key_once(stage: ThreeKeySetup) -> None:
     """A replay with the newest record is refused while the proof is valid."""
     service = stage.service
-    request, claims = UpdateKeyDescriptionRequest(key_id=stage.one, description="first"), service.claims("x")
+    request, claims = UpdateKeyDescriptionRequest(key_id=stage.one, description="first"), service.make_claims("x")
     claims = msgspec.structs.replace(claims, id=b"\xff" * 16)
-    service.answer("UpdateKeyDescription", request, claims)
+    service.call_with_claims("UpdateKeyDescription", request, claims)
     service.call("UpdateKeyDescription", key_id=stage.one, description="second")
     for _ in range(2):
         with pytest.raises(ProofReplayed):
-            service.answer("UpdateKeyDescription", request, claims)
+            service.call_with_claims("UpdateKeyDescription", request, claims)
     with pytest.raises(ProofReplayed):
-        service.answer("DisableKey", DisableKeyRequest(key_id=stage.one), claims)
-    assert service.key_metadata(stage.one).description == "second"
+        service.call_with_claims("DisableKey", DisableKeyRequest(key_id=stage.one), claims)
+    assert service.read_key_metadata(stage.one).description == "second"
     for reading in ("DescribeKey", "Encrypt"):
         shape = {"DescribeKey": DescribeKeyRequest, "Encrypt": EncryptRequest}[reading]
         members: dict[str, Any] = {"plaintext": b"x"} if reading == "Encrypt" else {}
-        service.answer(reading, shape(key_id=stage.one, **members), claims)
+        service.call_with_claims(reading, shape(key_id=stage.one, **members), claims)
 
 
-def test_key_metadata_contains_unexpired_proofs_only(stage: Stage) -> None:
+def test_key_metadata_contains_unexpired_proofs_only(stage: ThreeKeySetup) -> None:
     """Expired ones are removed."""
     service = stage.service
     for number in range(3):
         service.call("UpdateKeyDescription", key_id=stage.two, description=str(number))
-    assert len(service.key_metadata(stage.two).recent) == 5
+    assert len(service.read_key_metadata(stage.two).recent) == 5
     service.clock += PROOF_LIFETIME_MS
     service.call("UpdateKeyDescription", key_id=stage.two, description="later")
-    (recent,) = service.key_metadata(stage.two).recent
+    (recent,) = service.read_key_metadata(stage.two).recent
     assert recent.expires == service.clock + PROOF_LIFETIME_MS
 
 
-def test_too_many_changes_of_a_key_are_throttled(stage: Stage) -> None:
+def test_too_many_changes_of_a_key_are_throttled(stage: ThreeKeySetup) -> None:
     """Until the recorded proofs expire."""
     service = stage.service
     for number in range(DEFAULT_KEY_UPDATE_LIMIT - 2):
         service.call("UpdateKeyDescription", key_id=stage.one, description=str(number))
-    with refused("ThrottlingException"):
+    with expect_service_error("ThrottlingException"):
         service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
     service.clock += PROOF_LIFETIME_MS
     service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
 
 
-def test_frequent_changes_cannot_block_restricting_a_key(stage: Stage) -> None:
+def test_frequent_changes_cannot_block_restricting_a_key(stage: ThreeKeySetup) -> None:
     """RevokeGrant has a higher limit, and operations that restrict the key an even higher one."""
     service = stage.service
     grant = {"key_id": stage.one, "grantee_principal": root_arn(ACCOUNT), "operations": ["Decrypt"]}
     made = service.call("CreateGrant", **grant).grant_id
-    while len(service.key_metadata(stage.one).recent) < DEFAULT_KEY_UPDATE_LIMIT:
+    while len(service.read_key_metadata(stage.one).recent) < DEFAULT_KEY_UPDATE_LIMIT:
         service.call("UpdateKeyDescription", key_id=stage.one, description="flood")
-    with refused("ThrottlingException"):
+    with expect_service_error("ThrottlingException"):
         service.call("CreateGrant", **grant)
     service.call("RevokeGrant", key_id=stage.one, grant_id=made)
     service.call("DisableKey", key_id=stage.one)
-    with refused("ThrottlingException"):
+    with expect_service_error("ThrottlingException"):
         service.call("EnableKey", key_id=stage.one)
 
 
-def test_a_change_has_the_digest_of_the_record_it_replaces(stage: Stage) -> None:
+def test_a_change_has_the_digest_of_the_record_it_replaces(stage: ThreeKeySetup) -> None:
     """It contains only what changed."""
     service = stage.service
     before = service.records[stage.one]
@@ -265,19 +268,19 @@ def test_a_change_has_the_digest_of_the_record_it_replaces(stage: Stage) -> None
     assert (change.tokens, change.attachments) == ((), {})
 
 
-def test_a_key_with_an_alias_list_of_another_key_is_refused(stage: Stage) -> None:
+def test_a_key_with_an_alias_list_of_another_key_is_refused(stage: ThreeKeySetup) -> None:
     """The key metadata has the digest of its own list."""
     record = stage.service.records[stage.two]
     forged = encode_aliases((KeyAlias(AliasName("alias/one"), 1, 1),))
     stage.service.records[stage.two] = KeyRecord(
         record.head, record.tokens, record.attachments | {ALIASES_ATTACHMENT: forged}
     )
-    stage.sends(stage.two)
+    stage.set_sent_records(stage.two)
     with pytest.raises(RecordError):
         stage.service.encrypt("alias/one")
 
 
-FAILING_LAST = {
+LATE_FAILURE_CASES = {
     "DeriveSharedSecret": (
         "ECC_NIST_P256",
         "KEY_AGREEMENT",
@@ -306,12 +309,12 @@ FAILING_LAST = {
 """Spec and usage of a key, and members of a request that only the key's material refutes."""
 
 
-@pytest.mark.parametrize("operation", FAILING_LAST)
+@pytest.mark.parametrize("operation", LATE_FAILURE_CASES)
 def test_a_dry_run_fails_as_the_request_would(operation: str) -> None:
     """Even if only the key material can tell."""
-    spec, usage, members, code = FAILING_LAST[operation]
+    spec, usage, members, code = LATE_FAILURE_CASES[operation]
     service = SimulatedService()
     key_id = service.create(key_spec=spec, key_usage=usage)
     for dry_run in (False, True):
-        with refused(code, None):
+        with expect_service_error(code, None):
             service.call(operation, key_id=key_id, dry_run=dry_run, **members)

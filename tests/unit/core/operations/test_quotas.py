@@ -24,7 +24,7 @@ from keystead.core.operations.table import OPERATIONS, REQUEST_QUOTAS
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from tools.render_operations import SAMPLE_MEMBERS
 
-COUNTED: dict[str, tuple[str, dict[str, Any], str]] = {
+QUOTA_CASES: dict[str, tuple[str, dict[str, Any], str]] = {
     "encryption without an algorithm": ("Encrypt", {}, SYMMETRIC_QUOTA),
     "symmetric encryption": ("Encrypt", {"encryption_algorithm": "SYMMETRIC_DEFAULT"}, SYMMETRIC_QUOTA),
     "RSA encryption": ("Encrypt", {"encryption_algorithm": "RSAES_OAEP_SHA_256"}, RSA_QUOTA),
@@ -60,7 +60,7 @@ COUNTED: dict[str, tuple[str, dict[str, Any], str]] = {
 }
 
 
-def sample(operation: str, **members: Any) -> Any:
+def make_sample_request(operation: str, **members: Any) -> Any:
     """Return a request with these members and the required ones."""
     shape = MODEL[operation].input
     names = shape.__struct_fields__
@@ -71,16 +71,16 @@ def sample(operation: str, **members: Any) -> Any:
 _ALGORITHMS = {"encryption_algorithm", "source_encryption_algorithm", "destination_encryption_algorithm"}
 
 
-@pytest.mark.parametrize(("operation", "members", "quota"), COUNTED.values(), ids=COUNTED.keys())
+@pytest.mark.parametrize(("operation", "members", "quota"), QUOTA_CASES.values(), ids=QUOTA_CASES.keys())
 def test_requests_count_against_the_right_quota(operation: str, members: dict[str, Any], quota: str) -> None:
     """Cryptographic operations by algorithm, key pairs by spec, others by name."""
-    assert OPERATIONS[operation].get_quota_name(sample(operation, **members)) == quota
+    assert OPERATIONS[operation].get_quota_name(make_sample_request(operation, **members)) == quota
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_every_operation_has_a_quota(operation: str) -> None:
     """With a rate."""
-    assert REQUEST_QUOTAS[OPERATIONS[operation].get_quota_name(sample(operation))] > 0
+    assert REQUEST_QUOTAS[OPERATIONS[operation].get_quota_name(make_sample_request(operation))] > 0
 
 
 @pytest.mark.parametrize("row", OPERATIONS.values(), ids=OPERATIONS)
@@ -90,7 +90,7 @@ def test_each_operation_has_its_own_or_a_shared_quota(row: Operation) -> None:
     assert row.name not in SHARED_QUOTA_RATES
 
 
-def names_of(operation: str, member: str) -> tuple[str, ...]:
+def list_allowed_values(operation: str, member: str) -> tuple[str, ...]:
     """Return the values that the model allows for a member."""
     hint = get_type_hints(MODEL[operation].input)[member]
     literal = next((one for one in get_args(hint) if get_origin(one) is Literal), hint)
@@ -102,16 +102,16 @@ def names_of(operation: str, member: str) -> tuple[str, ...]:
 @pytest.mark.parametrize(("operation", "member"), [("Encrypt", "encryption_algorithm"), ("Sign", "signing_algorithm")])
 def test_every_algorithm_has_a_quota(operation: str, member: str) -> None:
     """A new algorithm does not count as symmetric by accident."""
-    for name in names_of(operation, member):
-        family = select_quota_by_algorithm(sample(operation, **{member: name}))
+    for name in list_allowed_values(operation, member):
+        family = select_quota_by_algorithm(make_sample_request(operation, **{member: name}))
         assert (family == SYMMETRIC_QUOTA) == (name == "SYMMETRIC_DEFAULT"), name
 
 
 def test_every_key_pair_spec_has_a_quota() -> None:
     """And each quota for key pairs is used."""
     quotas = {
-        select_quota_by_key_pair_spec(sample("GenerateDataKeyPair", key_pair_spec=one))
-        for one in names_of("GenerateDataKeyPair", "key_pair_spec")
+        select_quota_by_key_pair_spec(make_sample_request("GenerateDataKeyPair", key_pair_spec=one))
+        for one in list_allowed_values("GenerateDataKeyPair", "key_pair_spec")
     }
     assert quotas == {name for name in REQUEST_QUOTAS if name.startswith("GenerateDataKeyPair")}
 

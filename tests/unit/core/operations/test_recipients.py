@@ -14,7 +14,7 @@ from keystead.primitives.certificates import load_root_certificates
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.attestation import AttestationVerifier
 from tests.simulators.attestation import IMAGE_DIGEST, Platform, encode_public_key
-from tests.simulators.operations import ACCOUNT, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, START_TIME_MS, SimulatedService, expect_service_error
 
 PLATFORM = Platform()
 ALGORITHM: Literal["RSAES_OAEP_SHA_256"] = "RSAES_OAEP_SHA_256"
@@ -28,10 +28,10 @@ def service() -> SimulatedService:
     return SimulatedService(policies=PolicyAuthorizer(), attestation=attestation)
 
 
-def recipient(**members: Any) -> RecipientInfo:
+def make_recipient(**members: Any) -> RecipientInfo:
     """Return a newly attested recipient."""
     return RecipientInfo(
-        key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START_TIME_MS, **members)
+        key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.make_document(START_TIME_MS, **members)
     )
 
 
@@ -39,19 +39,19 @@ def _decrypt(service: SimulatedService, key: KeyId, **more: Any) -> Any:
     return service.call("Decrypt", ciphertext_blob=service.encrypt(key, b"attack at dawn"), **more)
 
 
-def _data_key(service: SimulatedService, key: KeyId, **more: Any) -> Any:
+def _generate_data_key(service: SimulatedService, key: KeyId, **more: Any) -> Any:
     return service.call("GenerateDataKey", key_id=key, key_spec="AES_256", **more)
 
 
-def _pair(service: SimulatedService, key: KeyId, **more: Any) -> Any:
+def _generate_data_key_pair(service: SimulatedService, key: KeyId, **more: Any) -> Any:
     return service.call("GenerateDataKeyPair", key_id=key, key_pair_spec="ECC_NIST_P256", **more)
 
 
-def _random(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
+def _generate_random(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
     return service.call("GenerateRandom", number_of_bytes=24, **more)
 
 
-def _agree(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
+def _derive_shared_secret(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
     agreeing = service.create(key_spec="ECC_NIST_P256", key_usage="KEY_AGREEMENT")
     members: dict[str, Any] = {"key_agreement_algorithm": "ECDH", "public_key": encode_public_key(PEER.public_key())}
     return service.call("DeriveSharedSecret", key_id=agreeing, **members, **more)
@@ -59,10 +59,10 @@ def _agree(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
 
 OPERATIONS: dict[str, tuple[Callable[..., Any], str]] = {
     "Decrypt": (_decrypt, "plaintext"),
-    "GenerateDataKey": (_data_key, "plaintext"),
-    "GenerateDataKeyPair": (_pair, "private_key_plaintext"),
-    "GenerateRandom": (_random, "plaintext"),
-    "DeriveSharedSecret": (_agree, "shared_secret"),
+    "GenerateDataKey": (_generate_data_key, "plaintext"),
+    "GenerateDataKeyPair": (_generate_data_key_pair, "private_key_plaintext"),
+    "GenerateRandom": (_generate_random, "plaintext"),
+    "DeriveSharedSecret": (_derive_shared_secret, "shared_secret"),
 }
 by_operation = pytest.mark.parametrize("call", [call for call, _ in OPERATIONS.values()], ids=OPERATIONS.keys())
 each_operation = pytest.mark.parametrize(("call", "member"), OPERATIONS.values(), ids=OPERATIONS.keys())
@@ -71,11 +71,11 @@ each_operation = pytest.mark.parametrize(("call", "member"), OPERATIONS.values()
 @each_operation
 def test_only_the_recipient_gets_the_secret(service: SimulatedService, call: Callable[..., Any], member: str) -> None:
     """The response has no plaintext, and no buffer needs wiping."""
-    answer = call(service, service.create(), recipient=recipient())
+    answer = call(service, service.create(), recipient=make_recipient())
     assert getattr(answer, member) is None
     assert service.result is not None
     assert service.result.secrets == ()
-    assert len(PLATFORM.decrypted(answer.ciphertext_for_recipient)) >= 14
+    assert len(PLATFORM.decrypt_envelope(answer.ciphertext_for_recipient)) >= 14
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_only_the_recipient_gets_the_secret(service: SimulatedService, call: Cal
 def test_only_key_pairs_report_the_material_id(service: SimulatedService, operation: str, *, told: bool) -> None:
     """As the service model documents."""
     call, _ = OPERATIONS[operation]
-    assert (call(service, service.create(), recipient=recipient()).key_material_id is not None) is told
+    assert (call(service, service.create(), recipient=make_recipient()).key_material_id is not None) is told
 
 
 @each_operation
@@ -100,10 +100,10 @@ def test_without_a_recipient_the_caller_gets_the_secret(
 def test_the_recipient_gets_what_the_caller_would_get(service: SimulatedService) -> None:
     """The plaintext, or the data key that matches the returned ciphertext."""
     key = service.create()
-    answer = _decrypt(service, key, recipient=recipient())
-    assert PLATFORM.decrypted(answer.ciphertext_for_recipient) == b"attack at dawn"
-    made = _data_key(service, key, recipient=recipient())
-    assert PLATFORM.decrypted(made.ciphertext_for_recipient) == service.decrypt(made.ciphertext_blob)
+    answer = _decrypt(service, key, recipient=make_recipient())
+    assert PLATFORM.decrypt_envelope(answer.ciphertext_for_recipient) == b"attack at dawn"
+    made = _generate_data_key(service, key, recipient=make_recipient())
+    assert PLATFORM.decrypt_envelope(made.ciphertext_for_recipient) == service.decrypt(made.ciphertext_blob)
 
 
 @by_operation
@@ -112,16 +112,16 @@ def test_invalid_attestation_documents_are_refused(
     service: SimulatedService, call: Callable[..., Any], reason: str
 ) -> None:
     """Before anything is decrypted or generated."""
-    document = PLATFORM.document(START_TIME_MS)
+    document = PLATFORM.make_document(START_TIME_MS)
     wrong = {
         "older than five minutes": RecipientInfo(
-            key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START_TIME_MS - 300_001)
+            key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.make_document(START_TIME_MS - 300_001)
         ),
         "no document": RecipientInfo(key_encryption_algorithm=ALGORITHM),
         "no algorithm": RecipientInfo(attestation_document=document),
         "no bytes of a document": RecipientInfo(key_encryption_algorithm=ALGORITHM, attestation_document=b"document"),
     }
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         call(service, service.create(), recipient=wrong[reason])
 
 
@@ -129,15 +129,15 @@ def test_invalid_attestation_documents_are_refused(
 def test_recipients_need_a_configured_root_of_trust(call: Callable[..., Any]) -> None:
     """The error says that there is none."""
     service = SimulatedService()
-    with refused(
+    with expect_service_error(
         "UnsupportedOperationException",
         "Recipient is not supported: no root of trust for attestation is configured. "
         "Operators add one with --attestation-root; see docs/how-to/nitro-enclaves.md.",
     ):
-        call(service, service.create(), recipient=recipient())
+        call(service, service.create(), recipient=make_recipient())
 
 
-def _policy(condition: dict[str, Any]) -> str:
+def _make_policy(condition: dict[str, Any]) -> str:
     root = {"AWS": f"arn:aws:iam::{ACCOUNT}:root"}
     manage = {"Effect": "Allow", "Principal": root, "Action": ["kms:PutKeyPolicy", "kms:Encrypt"], "Resource": "*"}
     use = {"Effect": "Allow", "Principal": root, "Action": "kms:Decrypt", "Resource": "*", "Condition": condition}
@@ -169,17 +169,17 @@ def test_policies_can_test_measurements(
     service: SimulatedService, asked: dict[str, str], members: dict[str, Any], *, allowed: bool
 ) -> None:
     """Requests with others, or without a document, are denied."""
-    key = service.create(policy=_policy({"StringEqualsIgnoreCase": asked}))
+    key = service.create(policy=_make_policy({"StringEqualsIgnoreCase": asked}))
     if allowed:
-        assert _decrypt(service, key, recipient=recipient(**members)).ciphertext_for_recipient
+        assert _decrypt(service, key, recipient=make_recipient(**members)).ciphertext_for_recipient
     else:
-        with refused("AccessDeniedException"):
-            _decrypt(service, key, recipient=recipient(**members))
-    with refused("AccessDeniedException"):
+        with expect_service_error("AccessDeniedException"):
+            _decrypt(service, key, recipient=make_recipient(**members))
+    with expect_service_error("AccessDeniedException"):
         _decrypt(service, key)
 
 
 def test_a_dry_run_returns_nothing_to_the_recipient(service: SimulatedService) -> None:
     """It reports that it would have succeeded."""
-    with refused("DryRunOperationException"):
-        _data_key(service, service.create(), recipient=recipient(), dry_run=True)
+    with expect_service_error("DryRunOperationException"):
+        _generate_data_key(service, service.create(), recipient=make_recipient(), dry_run=True)

@@ -11,7 +11,7 @@ from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.errors import RecordError
 from keystead.identifiers import AliasName, KeyId
 from keystead.key_requests import location
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, expect_service_error
 
 KEYS = {
     "invoices": {"tags": [Tag(tag_key="team", tag_value="Red")]},
@@ -31,7 +31,7 @@ def service():
     return service
 
 
-def found(service, **members):
+def search_aliases(service, **members):
     """Return the aliases of all keys that are found, sorted."""
     answers = [service.call("Keystead.SearchKeys", **members)]
     while answers[-1].truncated:
@@ -58,7 +58,7 @@ def found(service, **members):
 def test_every_word_has_to_be_in_an_id_an_alias_or_a_tag(service, text, names):
     """Whatever its case. People also paste ARNs. Descriptions count only on request."""
     for limit in (1, None):
-        assert found(service, text=text, limit=limit) == names
+        assert search_aliases(service, text=text, limit=limit) == names
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_every_word_has_to_be_in_an_id_an_alias_or_a_tag(service, text, names):
 )
 def test_descriptions_are_searched_on_request(service, text, names):
     for limit in (1, None):
-        assert found(service, text=text, limit=limit, include_descriptions=True) == names
+        assert search_aliases(service, text=text, limit=limit, include_descriptions=True) == names
 
 
 def test_a_key_is_found_by_its_id_and_described(service):
@@ -80,17 +80,17 @@ def test_a_key_is_found_by_its_id_and_described(service):
     assert (key.tags, key.last_used_date) == (KEYS["invoices"]["tags"], service.clock / 1000)
 
 
-def test_keys_in_one_state(service):
+def test_keys_can_be_filtered_by_state(service):
     """Each is judged by the module, which alone can read it."""
     key_id = service.call("DescribeKey", key_id="alias/INVOICES/2025").key_metadata.key_id
     service.call("DisableKey", key_id=key_id)
-    assert found(service, key_state="Disabled") == ["INVOICES/2025"]
-    assert found(service, key_state="Enabled", limit=1) == ["fruit", "invoices"]
-    assert found(service, key_state="Enabled", text="2025") == []
+    assert search_aliases(service, key_state="Disabled") == ["INVOICES/2025"]
+    assert search_aliases(service, key_state="Enabled", limit=1) == ["fruit", "invoices"]
+    assert search_aliases(service, key_state="Enabled", text="2025") == []
     service.call("EnableKey", key_id=key_id)
 
 
-def test_a_module_refuses_what_was_not_searched_for(service):
+def test_a_module_rejects_records_that_do_not_match_the_search(service):
     """A page goes on from the one before, and belongs to the account."""
     ids = [KeyId(key.key_id) for key in service.call("ListKeys").keys]
     page = SearchPage(ACCOUNT, REGION, ids[0], (), 2)
@@ -111,7 +111,7 @@ def test_a_module_refuses_what_was_not_searched_for(service):
 
 def test_a_marker_of_another_list_is_refused(service):
     marker = service.call("ListKeys", limit=1).next_marker
-    with refused("InvalidMarkerException"):
+    with expect_service_error("InvalidMarkerException"):
         service.call("Keystead.SearchKeys", marker=marker)
 
 
@@ -133,7 +133,7 @@ class Repository:
         return [one for one in self.records if one[0] > after][:limit]
 
 
-def searched(repository, after, words=("tenth",), limit=50):
+def run_search(repository, after, words=("tenth",), limit=50):
     """Return the records and the place where the search stopped."""
     return asyncio.run(location.search_keys(repository, SearchPage(ACCOUNT, REGION, after, words, limit)))
 
@@ -144,15 +144,15 @@ def test_a_search_takes_a_bounded_time(monkeypatch):
     monkeypatch.setattr(location, "_MAX_PAGES_PER_KEY_SEARCH", 3)
     repository, places, count = Repository(1_001), [""], 0
     while places[-1] is not None:
-        records, stopped = searched(repository, places[-1])
+        records, stopped = run_search(repository, places[-1])
         count += len(records)
         places.append(stopped[0] if stopped else None)
     assert places == ["", "000299", "000599", "000899", None]
     assert count == 101
     assert all(low < high for low, high in pairwise(places[:-1]))
-    assert searched(repository, "", limit=1)[1] == ("000010",)
+    assert run_search(repository, "", limit=1)[1] == ("000010",)
 
 
-def test_what_a_search_finds_fits_into_a_frame():
-    records, stopped = searched(Repository(100, size=1024 * 1024), "", words=())
+def test_search_results_fit_into_a_frame():
+    records, stopped = run_search(Repository(100, size=1024 * 1024), "", words=())
     assert (len(records), stopped) == (4, ("000003",))

@@ -17,7 +17,7 @@ from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import MaterialLost, ServiceError
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
-from tests.simulators.fixed_rsa_keys import public_key
+from tests.simulators.fixed_rsa_keys import load_fixed_public_key
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService
 
 USER = f"arn:aws:iam::{ACCOUNT}:user/clerk"
@@ -38,7 +38,7 @@ POLICY = {
     ]
 }
 """Its account may do everything, and the other account may use the key. The clerk has no policy of his own."""
-SHORT = {
+ERROR_BY_ABBREVIATION = {
     ".": None,
     "denied": "AccessDeniedException",
     "lost": "KMSInvalidStateException",
@@ -50,11 +50,11 @@ SHORT = {
 }
 
 
-def table(text: str) -> list[Any]:
+def parse_truth_table(text: str) -> list[Any]:
     """Return a parameter for each cell of a table: row, column and expected error."""
     lines = [[cell.strip() for cell in line.split("|")] for line in text.strip().splitlines()]
     return [
-        pytest.param(row[0], column, SHORT[cell], id=f"{row[0]}, {column}")
+        pytest.param(row[0], column, ERROR_BY_ABBREVIATION[cell], id=f"{row[0]}, {column}")
         for row in lines[1:]
         for column, cell in zip(lines[0][1:], row[1:], strict=True)
     ]
@@ -66,31 +66,33 @@ class Keys:
     def __init__(self) -> None:
         self.service = SimulatedService()
         self.key: KeyId = self.service.create(policy=json.dumps(POLICY))
-        self.arn = self.service.key_metadata(self.key).arn
+        self.arn = self.service.read_key_metadata(self.key).arn
         self.sealed = []
         for _ in range(3):
             self.sealed.append(self.service.encrypt(self.key))
             self.service.call("RotateKeyOnDemand", key_id=self.key)
         self.sealed.append(self.service.encrypt(self.key))
-        self.service.call(own.END_KEY_MATERIAL_OPERATION, key_id=self.key, key_material_id=self.material("ended"))
+        self.service.call(
+            own.END_KEY_MATERIAL_OPERATION, key_id=self.key, key_material_id=self.get_material_id("ended")
+        )
 
-    def place(self, version: str) -> int:
+    def get_version_index(self, version: str) -> int:
         """Return the index of a version."""
         return {"ended": 0, "older": 1, "newest": 3}[version]
 
-    def material(self, version: str) -> str:
+    def get_material_id(self, version: str) -> str:
         """Return the id of a version's material."""
-        return self.service.key_metadata(self.key).versions[self.place(version)].material_id.hex()
+        return self.service.read_key_metadata(self.key).versions[self.get_version_index(version)].material_id.hex()
 
-    def error(self, caller: str, name: str, **members: Any) -> str | None:
+    def get_request_error(self, caller: str, name: str, **members: Any) -> str | None:
         """Return the error of a request, None if it succeeds. Of a batch, that of its only item."""
         self.service.proofs += 1
         account = OTHER_ACCOUNT if caller == "guest" else ACCOUNT
-        claims = self.service.claims(name, account)
+        claims = self.service.make_claims(name, account)
         if caller == "clerk":
             claims = replace(claims, principal=USER, attached=IdentityPolicyClaims("AIDACLERK", "", (), "", ()))
         try:
-            done = self.service.answer(name, MODEL[name].input(**members), claims)
+            done = self.service.call_with_claims(name, MODEL[name].input(**members), claims)
         except ServiceError as error:
             return error.code
         except MaterialLost:
@@ -99,31 +101,31 @@ class Keys:
         return code
 
 
-VERSIONS: dict[str, Callable[[Keys, str], dict[str, Any]]] = {
-    "Decrypt": lambda keys, version: {"ciphertext_blob": keys.sealed[keys.place(version)]},
+VERSION_REQUESTS: dict[str, Callable[[Keys, str], dict[str, Any]]] = {
+    "Decrypt": lambda keys, version: {"ciphertext_blob": keys.sealed[keys.get_version_index(version)]},
     "ReEncrypt": lambda keys, version: {
-        "ciphertext_blob": keys.sealed[keys.place(version)],
+        "ciphertext_blob": keys.sealed[keys.get_version_index(version)],
         "destination_key_id": keys.arn,
     },
     own.DECRYPT_BATCH_OPERATION: lambda keys, version: {
-        "items": [own.ItemToDecrypt(ciphertext_blob=keys.sealed[keys.place(version)])]
+        "items": [own.ItemToDecrypt(ciphertext_blob=keys.sealed[keys.get_version_index(version)])]
     },
     own.REKEY_OPERATION: lambda keys, version: {
-        "ciphertext_blob": keys.sealed[keys.place(version)],
+        "ciphertext_blob": keys.sealed[keys.get_version_index(version)],
         "new_key_id": keys.arn,
     },
     own.REKEY_BATCH_OPERATION: lambda keys, version: {
-        "items": [own.ItemToReKey(ciphertext_blob=keys.sealed[keys.place(version)])],
+        "items": [own.ItemToReKey(ciphertext_blob=keys.sealed[keys.get_version_index(version)])],
         "new_key_id": keys.arn,
     },
     own.ENCRYPT_OPERATION: lambda keys, version: {
         "key_id": keys.arn,
         "plaintext": b"x",
-        "key_material_id": keys.material(version),
+        "key_material_id": keys.get_material_id(version),
     },
     own.END_KEY_MATERIAL_OPERATION: lambda keys, version: {
         "key_id": keys.arn,
-        "key_material_id": keys.material(version),
+        "key_material_id": keys.get_material_id(version),
     },
 }
 
@@ -138,7 +140,7 @@ def keys() -> Keys:
 
 @pytest.mark.parametrize(
     ("operation", "state", "expected"),
-    table(
+    parse_truth_table(
         """
                             | root newest | root older | root ended | guest newest | guest older | guest ended | clerk newest | clerk older | clerk ended
     Decrypt                 | .           | .          | lost       | .            | .           | lost        | denied       | denied      | denied
@@ -158,12 +160,12 @@ def test_each_version_with_each_caller(keys: Keys, operation: str, state: str, e
     """
     caller, version = state.split()
     if operation == own.END_KEY_MATERIAL_OPERATION:
-        keys.error("root", "Decrypt", ciphertext_blob=keys.sealed[1])
-    assert keys.error(caller, operation, **VERSIONS[operation](keys, version)) == expected
+        keys.get_request_error("root", "Decrypt", ciphertext_blob=keys.sealed[1])
+    assert keys.get_request_error(caller, operation, **VERSION_REQUESTS[operation](keys, version)) == expected
 
 
 ITEM = own.ItemToEncrypt(plaintext=b"x")
-SUSPENDED: dict[str, Callable[[Keys], dict[str, Any]]] = {
+SUSPENDED_KEY_REQUESTS: dict[str, Callable[[Keys], dict[str, Any]]] = {
     "Encrypt": lambda keys: {"key_id": keys.key, "plaintext": b"x"},
     "Decrypt": lambda keys: {"ciphertext_blob": keys.sealed[3]},
     "GenerateDataKey": lambda keys: {"key_id": keys.key, "key_spec": "AES_256"},
@@ -176,8 +178,8 @@ SUSPENDED: dict[str, Callable[[Keys], dict[str, Any]]] = {
     own.ENCRYPT_OPERATION: lambda keys: {"key_id": keys.key, "plaintext": b"x"},
     own.ENCRYPT_BATCH_OPERATION: lambda keys: {"key_id": keys.key, "items": [ITEM]},
     own.REKEY_OPERATION: lambda keys: {"ciphertext_blob": keys.sealed[3], "new_key_id": "alias/new"},
-    own.END_KEY_MATERIAL_OPERATION: lambda keys: {"key_id": keys.key, "key_material_id": keys.material("older")},
-    own.SUSPEND_KEY_OPERATION: lambda keys: {"key_id": keys.key, "public_key": public_key("bob")},
+    own.END_KEY_MATERIAL_OPERATION: lambda keys: {"key_id": keys.key, "key_material_id": keys.get_material_id("older")},
+    own.SUSPEND_KEY_OPERATION: lambda keys: {"key_id": keys.key, "public_key": load_fixed_public_key("bob")},
     own.HAND_OVER_KEY_OPERATION: lambda keys: {"key_id": keys.key},
     own.CONFIRM_HANDOVER_OPERATION: lambda keys: {"key_id": keys.key, "sealed_key_digest": "0" * 64},
     own.REINSTATE_KEY_OPERATION: lambda keys: {"key_id": keys.key, "lock_key": bytes(32)},
@@ -189,7 +191,7 @@ SUSPENDED: dict[str, Callable[[Keys], dict[str, Any]]] = {
 def suspend(keys: Keys, state: str) -> None:
     """Bring the key into one of the states of a suspension."""
     if state == "locked":
-        keys.service.call(own.SUSPEND_KEY_OPERATION, key_id=keys.key, public_key=public_key())
+        keys.service.call(own.SUSPEND_KEY_OPERATION, key_id=keys.key, public_key=load_fixed_public_key())
     elif state != "in use":
         sealed_key = keys.service.call(own.HAND_OVER_KEY_OPERATION, key_id=keys.key).sealed_key
         if state == "confirmed":
@@ -199,7 +201,7 @@ def suspend(keys: Keys, state: str) -> None:
 
 @pytest.mark.parametrize(
     ("operation", "state", "expected"),
-    table(
+    parse_truth_table(
         """
                                | in use  | locked   | handed over | confirmed
     Encrypt                    | .       | disabled | disabled    | disabled
@@ -228,4 +230,4 @@ def test_each_operation_on_a_suspended_key(operation: str, state: str, expected:
     """Nothing uses it, whichever way it is suspended. Its owner can still restrict or destroy it."""
     keys = Keys()
     suspend(keys, state)
-    assert keys.error("root", operation, **SUSPENDED[operation](keys)) == expected
+    assert keys.get_request_error("root", operation, **SUSPENDED_KEY_REQUESTS[operation](keys)) == expected

@@ -9,11 +9,11 @@ from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
 from keystead.errors import ServiceError
-from tests.unit.core.policy.world import ALICE, decide, key_policy, request, statement
+from tests.unit.core.policy.world import ALICE, decide, make_key_policy, make_policy_request, make_statement
 
 NAMES = tuple(f"name-{number}" for number in range(100))
 KEYS = "kms:EncryptionContextKeys"
-COSTLY: dict[str, tuple[str, list[str], Mapping[str, ConditionValue]]] = {
+EXPENSIVE_CONDITIONS: dict[str, tuple[str, list[str], Mapping[str, ConditionValue]]] = {
     "many searches for a piece with ?": ("StringLike", ["*?a"] * 4_000, {KEYS.lower(): NAMES}),
     "long text searched for a piece with ?": ("StringLike", ["*?a*"] * 20, {KEYS.lower(): ("b" * 8_192,)}),
     "one piece of great length": ("StringLike", ["*" + "?a" * 8_000 + "*"], {KEYS.lower(): ("b" * 32_000,)}),
@@ -35,17 +35,17 @@ COSTLY: dict[str, tuple[str, list[str], Mapping[str, ConditionValue]]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", COSTLY.values(), ids=COSTLY.keys())
+@pytest.mark.parametrize("case", EXPENSIVE_CONDITIONS.values(), ids=EXPENSIVE_CONDITIONS.keys())
 @pytest.mark.parametrize("effect", ["Allow", "Deny"])
 def test_a_decision_over_budget_is_refused(
     case: tuple[str, list[str], Mapping[str, ConditionValue]], effect: str
 ) -> None:
     """For every operator, and for Allow and Deny statements."""
     operator, values, context = case
-    costly = statement(effect, Condition={f"ForAnyValue:{operator}": {KEYS: values}})
-    policy = key_policy(costly) if effect == "Allow" else key_policy(statement("Allow"), costly)
+    costly = make_statement(effect, Condition={f"ForAnyValue:{operator}": {KEYS: values}})
+    policy = make_key_policy(costly) if effect == "Allow" else make_key_policy(make_statement("Allow"), costly)
     with pytest.raises(ServiceError, match="too many steps") as refused:
-        evaluate(request(context=context), policy, ())
+        evaluate(make_policy_request(context=context), policy, ())
     assert refused.value.code == "LimitExceededException"
 
 
@@ -60,7 +60,10 @@ def test_a_policy_with_too_many_values_is_refused(value: str) -> None:
 def test_each_decision_has_its_own_budget() -> None:
     """Earlier decisions do not reduce it."""
     condition = {"ForAnyValue:StringLike": {KEYS: ["*?a"] * 100}}
-    policy, asked = key_policy(statement("Allow", Condition=condition)), request(ALICE, context={KEYS.lower(): NAMES})
+    policy, asked = (
+        make_key_policy(make_statement("Allow", Condition=condition)),
+        make_policy_request(ALICE, context={KEYS.lower(): NAMES}),
+    )
     assert [decide(policy, asked) for _ in range(3)] == ["KEY"] * 3
 
 

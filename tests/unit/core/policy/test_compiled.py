@@ -11,14 +11,14 @@ from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.decision import ExplicitDeny
 from keystead.core.policy.document import MAX_POLICY_BYTES, parse_policy
 from keystead.core.policy.evaluation import evaluate
-from tests.unit.core.policy.world import key_policy, request, statement
+from tests.unit.core.policy.world import make_key_policy, make_policy_request, make_statement
 
 
 def test_the_first_of_equal_statements_decides() -> None:
     """So the cost and the explanation are the same in every module."""
-    policy = key_policy(*[statement("Deny", Condition={"StringEquals": {"aws:x": "a"}})] * 50)
+    policy = make_key_policy(*[make_statement("Deny", Condition={"StringEquals": {"aws:x": "a"}})] * 50)
     for value in ("a", ("a", "b")):
-        decision = evaluate(request(context={"aws:x": value}), policy, ())
+        decision = evaluate(make_policy_request(context={"aws:x": value}), policy, ())
         assert isinstance(decision, ExplicitDeny)
         assert decision.reason.statement == 1
 

@@ -6,7 +6,14 @@ import pytest
 
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.operators import OPERATORS
-from tests.unit.core.policy.world import decide, format_policy, get_parse_error, key_policy, request, statement
+from tests.unit.core.policy.world import (
+    decide,
+    format_policy,
+    get_parse_error,
+    make_key_policy,
+    make_policy_request,
+    make_statement,
+)
 
 Condition = dict[str, dict[str, Any]]
 Case = tuple[str, Any, ConditionValue | None]
@@ -15,7 +22,7 @@ Case = tuple[str, Any, ConditionValue | None]
 KEY = "aws:RequestTag/x"
 TAG_KEYS = "aws:TagKeys"
 
-HOLDS: dict[str, Case] = {
+MATCHING_CASES: dict[str, Case] = {
     "equal strings are equal": ("StringEquals", "red", "red"),
     "one of several strings is enough": ("StringEquals", ["blue", "red"], "red"),
     "the empty string equals itself": ("StringEquals", "", ""),
@@ -99,7 +106,7 @@ HOLDS: dict[str, Case] = {
     "a key of no values is null": ("Null", True, ()),
     "either is null or not": ("Null", [True, False], None),
 }
-FAILS: dict[str, Case] = {
+NON_MATCHING_CASES: dict[str, Case] = {
     "other strings are not equal": ("StringEquals", "red", "blue"),
     "another case is not equal": ("StringEquals", "Red", "red"),
     "a part is not the whole": ("StringEquals", "red", "reddish"),
@@ -153,7 +160,7 @@ FAILS: dict[str, Case] = {
     "a key that is absent is not there": ("Null", "false", None),
     "a key of no values is not there": ("Null", False, ()),
 }
-SETS_HOLD: dict[str, Case] = {
+MATCHING_SET_CASES: dict[str, Case] = {
     "all values are listed": ("ForAllValues:StringEquals", ["a", "b", "c"], ("a", "b")),
     "no value at all is all values": ("ForAllValues:StringEquals", "a", None),
     "an empty set is all values": ("ForAllValues:StringEquals", "a", ()),
@@ -172,7 +179,7 @@ SETS_HOLD: dict[str, Case] = {
     "without qualifier one value of several is enough": ("StringEquals", "a", ("a", "b")),
     "without qualifier none of several may be excluded": ("StringNotEquals", "c", ("a", "b")),
 }
-SETS_FAIL: dict[str, Case] = {
+NON_MATCHING_SET_CASES: dict[str, Case] = {
     "one value is not listed": ("ForAllValues:StringEquals", ["a"], ("a", "b")),
     "one value is among them": ("ForAllValues:StringNotEquals", ["x", "a"], ("a", "b")),
     "one value is great": ("ForAllValues:NumericLessThan", 10, ("1", "20")),
@@ -185,7 +192,7 @@ SETS_FAIL: dict[str, Case] = {
     "a set that exists must fit wholly": ("ForAllValues:StringEqualsIfExists", "a", ("a", "b")),
     "without qualifier an excluded value spoils all": ("StringNotEquals", "a", ("a", "b")),
 }
-TWICE: dict[str, tuple[str, Any, bool, bool]] = {
+TWO_SPELLINGS_CASES: dict[str, tuple[str, Any, bool, bool]] = {
     # description: operator, policy value, whether Allow matches, whether Deny matches
     "one value is equal": ("StringEquals", "a", False, True),
     "both are equal to one of several": ("StringEquals", ["a", "b"], True, True),
@@ -200,77 +207,87 @@ TWICE: dict[str, tuple[str, Any, bool, bool]] = {
     "there is a value": ("Null", "false", True, True),
     "there is no value": ("Null", "true", False, False),
 }
-POSITIVE = sorted(name for name, operator in OPERATORS.items() if not operator.negated)
-NEGATED = sorted(name for name, operator in OPERATORS.items() if operator.negated)
+POSITIVE_OPERATORS = sorted(name for name, operator in OPERATORS.items() if not operator.negated)
+NEGATED_OPERATORS = sorted(name for name, operator in OPERATORS.items() if operator.negated)
 SAMPLES = {"String": "x", "Numeric": "1", "Date": "2026-01-01", "Bool": "true", "Binary": "AAEC", "IpAddress": "::/0"}
 
 
-def outcome(operator: str, value: Any, asked: ConditionValue | None, key: str) -> str:
+def decide_with_condition(operator: str, value: Any, asked: ConditionValue | None, key: str) -> str:
     """Return the decision of a policy with one condition."""
     context = {} if asked is None else {key.lower(): asked}
-    return decide(key_policy(statement(Condition={operator: {key: value}})), request(context=context))
+    return decide(
+        make_key_policy(make_statement(Condition={operator: {key: value}})), make_policy_request(context=context)
+    )
 
 
-def sample(operator: str) -> str:
+def get_sample_value(operator: str) -> str:
     """Return a valid value for the operator."""
     return next((value for prefix, value in SAMPLES.items() if prefix in operator), "arn:aws:iam::1:role/x")
 
 
-@pytest.mark.parametrize(("operator", "value", "asked"), HOLDS.values(), ids=HOLDS.keys())
-def test_holds(operator: str, value: Any, asked: ConditionValue | None) -> None:
+@pytest.mark.parametrize(("operator", "value", "asked"), MATCHING_CASES.values(), ids=MATCHING_CASES.keys())
+def test_a_matching_condition_allows_the_request(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition matches, so the statement allows the request."""
-    assert outcome(operator, value, asked, KEY) == "allowed"
+    assert decide_with_condition(operator, value, asked, KEY) == "allowed"
 
 
-@pytest.mark.parametrize(("operator", "value", "asked"), FAILS.values(), ids=FAILS.keys())
-def test_fails(operator: str, value: Any, asked: ConditionValue | None) -> None:
+@pytest.mark.parametrize(("operator", "value", "asked"), NON_MATCHING_CASES.values(), ids=NON_MATCHING_CASES.keys())
+def test_a_non_matching_condition_does_not_allow_the_request(
+    operator: str, value: Any, asked: ConditionValue | None
+) -> None:
     """The condition does not match, so the statement does not allow the request."""
-    assert outcome(operator, value, asked, KEY) == "KEY"
+    assert decide_with_condition(operator, value, asked, KEY) == "KEY"
 
 
-@pytest.mark.parametrize(("operator", "value", "asked"), SETS_HOLD.values(), ids=SETS_HOLD.keys())
-def test_sets_hold(operator: str, value: Any, asked: ConditionValue | None) -> None:
+@pytest.mark.parametrize(("operator", "value", "asked"), MATCHING_SET_CASES.values(), ids=MATCHING_SET_CASES.keys())
+def test_a_matching_set_condition_allows_the_request(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition on a multivalued key matches."""
-    assert outcome(operator, value, asked, TAG_KEYS) == "allowed"
+    assert decide_with_condition(operator, value, asked, TAG_KEYS) == "allowed"
 
 
-@pytest.mark.parametrize(("operator", "value", "allows", "denies"), TWICE.values(), ids=TWICE.keys())
+@pytest.mark.parametrize(
+    ("operator", "value", "allows", "denies"), TWO_SPELLINGS_CASES.values(), ids=TWO_SPELLINGS_CASES.keys()
+)
 def test_names_that_differ_only_in_case(operator: str, value: Any, *, allows: bool, denies: bool) -> None:
     """With two tags under one condition key, Allow needs both to match, Deny either."""
-    tagged = request(context={"aws:resourcetag/x": ("a", "b")})
+    tagged = make_policy_request(context={"aws:resourcetag/x": ("a", "b")})
     condition = {operator: {"aws:ResourceTag/x": value}}
-    assert decide(key_policy(statement(Condition=condition)), tagged) == ("allowed" if allows else "KEY")
-    denial = key_policy(statement(), statement("Deny", Condition=condition))
+    assert decide(make_key_policy(make_statement(Condition=condition)), tagged) == ("allowed" if allows else "KEY")
+    denial = make_key_policy(make_statement(), make_statement("Deny", Condition=condition))
     assert decide(denial, tagged) == ("explicit" if denies else "allowed")
 
 
-@pytest.mark.parametrize(("operator", "value", "asked"), SETS_FAIL.values(), ids=SETS_FAIL.keys())
-def test_sets_fail(operator: str, value: Any, asked: ConditionValue | None) -> None:
+@pytest.mark.parametrize(
+    ("operator", "value", "asked"), NON_MATCHING_SET_CASES.values(), ids=NON_MATCHING_SET_CASES.keys()
+)
+def test_a_non_matching_set_condition_does_not_allow_the_request(
+    operator: str, value: Any, asked: ConditionValue | None
+) -> None:
     """The condition on a multivalued key does not match."""
-    assert outcome(operator, value, asked, TAG_KEYS) == "KEY"
+    assert decide_with_condition(operator, value, asked, TAG_KEYS) == "KEY"
 
 
-@pytest.mark.parametrize("operator", POSITIVE)
+@pytest.mark.parametrize("operator", POSITIVE_OPERATORS)
 def test_a_positive_operator_does_not_match_a_missing_key(operator: str) -> None:
     """Except with IfExists."""
-    assert outcome(operator, sample(operator), None, KEY) == "KEY"
-    assert outcome(f"{operator}IfExists", sample(operator), None, KEY) == "allowed"
+    assert decide_with_condition(operator, get_sample_value(operator), None, KEY) == "KEY"
+    assert decide_with_condition(f"{operator}IfExists", get_sample_value(operator), None, KEY) == "allowed"
 
 
-@pytest.mark.parametrize("operator", NEGATED)
+@pytest.mark.parametrize("operator", NEGATED_OPERATORS)
 def test_a_negated_operator_matches_a_missing_key(operator: str) -> None:
     """A missing key differs from every value."""
-    assert outcome(operator, sample(operator), None, KEY) == "allowed"
-    assert outcome(f"{operator}IfExists", sample(operator), None, KEY) == "allowed"
+    assert decide_with_condition(operator, get_sample_value(operator), None, KEY) == "allowed"
+    assert decide_with_condition(f"{operator}IfExists", get_sample_value(operator), None, KEY) == "allowed"
 
 
-@pytest.mark.parametrize(("operator", "value", "asked"), FAILS.values(), ids=FAILS.keys())
+@pytest.mark.parametrize(("operator", "value", "asked"), NON_MATCHING_CASES.values(), ids=NON_MATCHING_CASES.keys())
 def test_if_exists_changes_nothing_for_a_key_that_exists(
     operator: str, value: Any, asked: ConditionValue | None
 ) -> None:
     """The result is the same as without IfExists."""
     if operator != "Null":
-        assert outcome(f"{operator}IfExists", value, asked, KEY) == "KEY"
+        assert decide_with_condition(f"{operator}IfExists", value, asked, KEY) == "KEY"
 
 
 BLOCKS: dict[str, tuple[Condition, dict[str, ConditionValue], str]] = {
@@ -306,12 +323,14 @@ BLOCKS: dict[str, tuple[Condition, dict[str, ConditionValue], str]] = {
 
 
 @pytest.mark.parametrize(("block", "context", "expected"), BLOCKS.values(), ids=BLOCKS.keys())
-def test_blocks(block: Condition, context: dict[str, ConditionValue], expected: str) -> None:
+def test_a_block_combines_operators_and_keys_with_and_and_values_with_or(
+    block: Condition, context: dict[str, ConditionValue], expected: str
+) -> None:
     """Operators and keys are combined with and, values with or."""
-    assert decide(key_policy(statement(Condition=block)), request(context=context)) == expected
+    assert decide(make_key_policy(make_statement(Condition=block)), make_policy_request(context=context)) == expected
 
 
-REFUSED: dict[str, object] = {
+MALFORMED_CONDITIONS: dict[str, object] = {
     "a list of conditions": [{"StringEquals": {KEY: "a"}}],
     "a condition that is text": "StringEquals",
     "a condition that is null": None,
@@ -360,10 +379,10 @@ REFUSED: dict[str, object] = {
 }
 
 
-@pytest.mark.parametrize("block", REFUSED.values(), ids=REFUSED.keys())
-def test_refused(block: object) -> None:
+@pytest.mark.parametrize("block", MALFORMED_CONDITIONS.values(), ids=MALFORMED_CONDITIONS.keys())
+def test_malformed_conditions_are_rejected(block: object) -> None:
     """The policy is invalid."""
     assert (
-        get_parse_error(format_policy(statement(Effect="Allow") | {"Condition": block})).code
+        get_parse_error(format_policy(make_statement(Effect="Allow") | {"Condition": block})).code
         == "MalformedPolicyDocumentException"
     )

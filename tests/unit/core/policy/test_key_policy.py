@@ -27,37 +27,52 @@ from tests.unit.core.policy.world import (
     Json,
     compile_attached_policy,
     decide,
-    key_policy,
-    request,
-    statement,
+    make_key_policy,
+    make_policy_request,
+    make_statement,
 )
 
-LOCKOUT: dict[str, tuple[list[Json], Principal, AttachedPolicies, bool]] = {
-    "the named user": ([statement(Principal={"AWS": ALICE_ARN})], ALICE, NO_POLICIES, True),
-    "the role of the calling session": ([statement(Principal={"AWS": ROLE_ARN})], SESSION, NO_POLICIES, True),
-    "the account with an identity policy": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, (ALLOW_EVERYTHING,), True),
-    "the account without one": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, NO_POLICIES, False),
-    "the root user": ([statement(Principal={"AWS": ROOT_ARN})], ROOT, NO_POLICIES, True),
+LOCKOUT_CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, bool]] = {
+    "the named user": ([make_statement(Principal={"AWS": ALICE_ARN})], ALICE, NO_POLICIES, True),
+    "the role of the calling session": ([make_statement(Principal={"AWS": ROLE_ARN})], SESSION, NO_POLICIES, True),
+    "the account with an identity policy": (
+        [make_statement(Principal={"AWS": ROOT_ARN})],
+        ALICE,
+        (ALLOW_EVERYTHING,),
+        True,
+    ),
+    "the account without one": ([make_statement(Principal={"AWS": ROOT_ARN})], ALICE, NO_POLICIES, False),
+    "the root user": ([make_statement(Principal={"AWS": ROOT_ARN})], ROOT, NO_POLICIES, True),
     "the root user of an account whose policy leaves it out": (
-        [statement(Principal={"AWS": ROOT_ARN})],
+        [make_statement(Principal={"AWS": ROOT_ARN})],
         ROOT,
-        (compile_attached_policy(statement(Action="kms:CreateKey"), kind=PolicyKind.ACCOUNT),),
+        (compile_attached_policy(make_statement(Action="kms:CreateKey"), kind=PolicyKind.ACCOUNT),),
         False,
     ),
-    "only this action": ([statement(Action="kms:PutKeyPolicy")], ALICE, NO_POLICIES, True),
-    "every action but this": ([statement(NotAction="kms:PutKeyPolicy")], ALICE, (ALLOW_EVERYTHING,), False),
-    "someone else": ([statement(Principal={"AWS": BOB_ARN})], ALICE, (ALLOW_EVERYTHING,), False),
-    "another account": ([statement(Principal={"AWS": OTHER_ROOT_ARN})], ROOT, NO_POLICIES, False),
-    "a denial of this action": ([statement(), statement("Deny", Action="kms:Put*")], ALICE, NO_POLICIES, False),
-    "a denial of another action": ([statement(), statement("Deny", Action="kms:Sign")], ALICE, NO_POLICIES, True),
+    "only this action": ([make_statement(Action="kms:PutKeyPolicy")], ALICE, NO_POLICIES, True),
+    "every action but this": ([make_statement(NotAction="kms:PutKeyPolicy")], ALICE, (ALLOW_EVERYTHING,), False),
+    "someone else": ([make_statement(Principal={"AWS": BOB_ARN})], ALICE, (ALLOW_EVERYTHING,), False),
+    "another account": ([make_statement(Principal={"AWS": OTHER_ROOT_ARN})], ROOT, NO_POLICIES, False),
+    "a denial of this action": (
+        [make_statement(), make_statement("Deny", Action="kms:Put*")],
+        ALICE,
+        NO_POLICIES,
+        False,
+    ),
+    "a denial of another action": (
+        [make_statement(), make_statement("Deny", Action="kms:Sign")],
+        ALICE,
+        NO_POLICIES,
+        True,
+    ),
     "a condition that holds now": (
-        [statement(Condition={"Bool": {"aws:SecureTransport": "true"}})],
+        [make_statement(Condition={"Bool": {"aws:SecureTransport": "true"}})],
         ALICE,
         NO_POLICIES,
         True,
     ),
     "a condition that does not hold now": (
-        [statement(Condition={"IpAddress": {"aws:SourceIp": "192.0.2.1"}})],
+        [make_statement(Condition={"IpAddress": {"aws:SourceIp": "192.0.2.1"}})],
         ALICE,
         NO_POLICIES,
         False,
@@ -65,20 +80,24 @@ LOCKOUT: dict[str, tuple[list[Json], Principal, AttachedPolicies, bool]] = {
 }
 
 
-@pytest.mark.parametrize(("statements", "caller", "identity", "passes"), LOCKOUT.values(), ids=LOCKOUT.keys())
-def test_lockout(statements: list[Json], caller: Principal, identity: AttachedPolicies, *, passes: bool) -> None:
+@pytest.mark.parametrize(
+    ("statements", "caller", "identity", "passes"), LOCKOUT_CASES.values(), ids=LOCKOUT_CASES.keys()
+)
+def test_policies_that_lock_out_the_caller_are_detected(
+    statements: list[Json], caller: Principal, identity: AttachedPolicies, *, passes: bool
+) -> None:
     """A new key policy must let the caller replace it."""
-    asked = request(caller, "kms:PutKeyPolicy", context={"aws:securetransport": "true"})
+    asked = make_policy_request(caller, "kms:PutKeyPolicy", context={"aws:securetransport": "true"})
     if passes:
-        check_policy_lockout(asked, key_policy(*statements), identity)
+        check_policy_lockout(asked, make_key_policy(*statements), identity)
         return
     with pytest.raises(ServiceError) as refused:
-        check_policy_lockout(asked, key_policy(*statements), identity)
+        check_policy_lockout(asked, make_key_policy(*statements), identity)
     assert refused.value.code == "MalformedPolicyDocumentException"
     assert refused.value.message == "The new key policy will not allow you to update the key policy in the future."
 
 
-DEFAULT = """\
+DEFAULT_POLICY_JSON = """\
 {
   "Version" : "2012-10-17",
   "Id" : "key-default-1",
@@ -96,34 +115,36 @@ DEFAULT = """\
 
 def test_the_default_policy_has_the_text_of_aws_kms() -> None:
     """Including white space."""
-    assert build_default_policy(ACCOUNT) == DEFAULT
-    assert json.loads(DEFAULT)["Id"] == "key-default-1"
+    assert build_default_policy(ACCOUNT) == DEFAULT_POLICY_JSON
+    assert json.loads(DEFAULT_POLICY_JSON)["Id"] == "key-default-1"
 
 
 def test_the_default_policy_delegates_to_identity_policies() -> None:
     """The root user has full access, users what identity policies allow."""
     policy = compile_policy(parse_policy(build_default_policy(ACCOUNT)))
-    assert decide(policy, request(ROOT), NO_POLICIES) == "allowed"
-    assert decide(policy, request(ALICE), NO_POLICIES) == "IDENTITY"
-    assert decide(policy, request(ALICE), (ALLOW_EVERYTHING,)) == "allowed"
-    check_policy_lockout(request(ROOT, "kms:PutKeyPolicy"), policy, NO_POLICIES)
+    assert decide(policy, make_policy_request(ROOT), NO_POLICIES) == "allowed"
+    assert decide(policy, make_policy_request(ALICE), NO_POLICIES) == "IDENTITY"
+    assert decide(policy, make_policy_request(ALICE), (ALLOW_EVERYTHING,)) == "allowed"
+    check_policy_lockout(make_policy_request(ROOT, "kms:PutKeyPolicy"), policy, NO_POLICIES)
 
 
 def test_an_explanation_says_why_statements_do_not_match() -> None:
     """Each reason has its own text, and the decision comes last."""
-    policy = key_policy(
-        statement(Sid="bob", Principal={"AWS": BOB_ARN}),
-        statement(Sid="sign", Action="kms:Sign"),
-        statement(Sid="elsewhere", Resource="arn:aws:kms:eu-west-1:111122223333:key/x"),
-        statement(Sid="mfa", Condition={"BoolIfExists": {"aws:SecureTransport": "true"}, "Null": {"aws:X": "false"}}),
-        statement(Principal={"AWS": ROOT_ARN}),
+    policy = make_key_policy(
+        make_statement(Sid="bob", Principal={"AWS": BOB_ARN}),
+        make_statement(Sid="sign", Action="kms:Sign"),
+        make_statement(Sid="elsewhere", Resource="arn:aws:kms:eu-west-1:111122223333:key/x"),
+        make_statement(
+            Sid="mfa", Condition={"BoolIfExists": {"aws:SecureTransport": "true"}, "Null": {"aws:X": "false"}}
+        ),
+        make_statement(Principal={"AWS": ROOT_ARN}),
     )
     grants = tuple(
         Grant(id=f"g{n}", grantee=grantee, operations=frozenset({operation}))
         for n, (grantee, operation) in enumerate([(BOB_ARN, "Encrypt"), (ALICE_ARN, "Decrypt")])
     )
     assert explain_decision(
-        request(ALICE), policy, (compile_attached_policy(statement(Action="kms:Decrypt")),), grants
+        make_policy_request(ALICE), policy, (compile_attached_policy(make_statement(Action="kms:Decrypt")),), grants
     ) == (
         'resource-based policy, statement 1 "bob": does not match: it does not name the caller',
         'resource-based policy, statement 2 "sign": does not match: it is not about the action',
@@ -139,9 +160,11 @@ def test_an_explanation_says_why_statements_do_not_match() -> None:
 
 def test_an_explanation_says_which_statements_match() -> None:
     """With their effect."""
-    policy = key_policy(statement(Principal={"AWS": ALICE_ARN}), statement(), statement("Deny", Action="kms:Sign"))
+    policy = make_key_policy(
+        make_statement(Principal={"AWS": ALICE_ARN}), make_statement(), make_statement("Deny", Action="kms:Sign")
+    )
     granted = Grant(id="g", grantee=ALICE_ARN, operations=frozenset({"Encrypt"}))
-    assert explain_decision(request(ALICE), policy, (ALLOW_EVERYTHING,), (granted,)) == (
+    assert explain_decision(make_policy_request(ALICE), policy, (ALLOW_EVERYTHING,), (granted,)) == (
         "resource-based policy, statement 1: matches and allows: it names the caller",
         "resource-based policy, statement 2: matches and allows: it names anyone, the role or the provider",
         "resource-based policy, statement 3: does not match: it is not about the action",
@@ -149,7 +172,7 @@ def test_an_explanation_says_which_statements_match() -> None:
         "identity-based policy, statement 1: matches and allows",
         "allowed",
     )
-    signing = explain_decision(request(ALICE, "kms:Sign"), policy, NO_POLICIES)
+    signing = explain_decision(make_policy_request(ALICE, "kms:Sign"), policy, NO_POLICIES)
     assert signing[2:] == (
         "resource-based policy, statement 3: matches and denies",
         "denied with an explicit deny in a resource-based policy",
@@ -158,9 +181,11 @@ def test_an_explanation_says_which_statements_match() -> None:
 
 def test_an_explanation_mentions_root_users_and_actions_on_no_key() -> None:
     """Where not all policies apply."""
-    root = explain_decision(request(ROOT), key_policy(statement(Principal={"AWS": ROOT_ARN})), NO_POLICIES)
+    root = explain_decision(
+        make_policy_request(ROOT), make_key_policy(make_statement(Principal={"AWS": ROOT_ARN})), NO_POLICIES
+    )
     assert root[1:] == ("root user: has all permissions of the account", "allowed")
-    creating = explain_decision(request(ALICE, "kms:CreateKey", "*"), None, NO_POLICIES)
+    creating = explain_decision(make_policy_request(ALICE, "kms:CreateKey", "*"), None, NO_POLICIES)
     assert creating == (
         "key policies do not apply to kms:CreateKey",
         "denied because no identity-based policy allows the kms:CreateKey action",
@@ -169,6 +194,6 @@ def test_an_explanation_mentions_root_users_and_actions_on_no_key() -> None:
 
 def test_an_explanation_contains_no_control_sequences() -> None:
     """It quotes policies in ASCII."""
-    policy = key_policy(statement(Sid="\x1b[2J", Condition={"StringEquals": {"aws:\x9b2J": "x"}}))
-    lines = explain_decision(request(ALICE), policy, NO_POLICIES)
+    policy = make_key_policy(make_statement(Sid="\x1b[2J", Condition={"StringEquals": {"aws:\x9b2J": "x"}}))
+    lines = explain_decision(make_policy_request(ALICE), policy, NO_POLICIES)
     assert all(line.isascii() and line.isprintable() for line in lines)

@@ -22,11 +22,11 @@ from tests.unit.core.policy.world import (
     ROOT_ARN,
     SESSION_ARN,
     format_policy,
-    key_policy,
-    statement,
+    make_key_policy,
+    make_statement,
 )
 
-NAMED: dict[str, tuple[Any, set[str]]] = {
+NAMED_PRINCIPAL_CASES: dict[str, tuple[Any, set[str]]] = {
     "everyone is not a named principal": ("*", set()),
     "an account, in either way of writing it": ({"AWS": [ROOT_ARN, FOREIGN_ACCOUNT]}, {ACCOUNT, FOREIGN_ACCOUNT}),
     "a user": ({"AWS": ALICE_ARN}, {ALICE_ARN}),
@@ -40,12 +40,15 @@ NAMED: dict[str, tuple[Any, set[str]]] = {
 
 
 @pytest.mark.parametrize("element", ["Principal", "NotPrincipal"])
-@pytest.mark.parametrize(("written", "expected"), NAMED.values(), ids=NAMED)
+@pytest.mark.parametrize(("written", "expected"), NAMED_PRINCIPAL_CASES.values(), ids=NAMED_PRINCIPAL_CASES)
 def test_all_principals_in_a_policy_are_found(element: str, written: Any, expected: set[str]) -> None:
     """In Principal and NotPrincipal, of Allow and Deny statements."""
-    assert find_policy_principals(format_policy(statement(**{element: written}))) == expected
-    assert find_policy_principals(format_policy(statement(), statement("Deny", **{element: written}))) == expected
-    assert find_policy_principals(json.dumps({"Statement": statement(**{element: written})})) == expected
+    assert find_policy_principals(format_policy(make_statement(**{element: written}))) == expected
+    assert (
+        find_policy_principals(format_policy(make_statement(), make_statement("Deny", **{element: written})))
+        == expected
+    )
+    assert find_policy_principals(json.dumps({"Statement": make_statement(**{element: written})})) == expected
 
 
 @pytest.mark.parametrize(
@@ -56,9 +59,9 @@ def test_all_principals_in_a_policy_are_found(element: str, written: Any, expect
         "[" * 32_768,
         "{}",
         "\ud800",
-        format_policy(statement(Principal={"AWS": "alice"})),
-        format_policy(statement(Principal={"AWS": [ALICE_ARN, 7]})),
-        format_policy(statement(Principal={})),
+        format_policy(make_statement(Principal={"AWS": "alice"})),
+        format_policy(make_statement(Principal={"AWS": [ALICE_ARN, 7]})),
+        format_policy(make_statement(Principal={})),
     ],
 )
 def test_a_malformed_policy_names_no_principals(written: str) -> None:
@@ -66,10 +69,10 @@ def test_a_malformed_policy_names_no_principals(written: str) -> None:
     assert find_policy_principals(written) == set()
 
 
-def test_a_proof_has_room_for_all_principals_in_a_policy() -> None:
+def test_all_principals_of_a_policy_fit_into_a_proof() -> None:
     """For the longest ARN and the largest number of accounts. A policy over the limit names none."""
     longest = f"arn:aws:iam::{ACCOUNT}:user/{'p' * 510}/{'n' * 64}"
-    assert find_policy_principals(format_policy(statement(Principal={"AWS": longest}))) == {longest}
+    assert find_policy_principals(format_policy(make_statement(Principal={"AWS": longest}))) == {longest}
     assert len(longest) <= MAX_PRINCIPAL_NAME_CHARACTERS
     accounts = [f"{number:012}" for number in range(MAX_PRINCIPALS_NAMED_IN_REQUEST)]
     shorter, longer = (
@@ -82,7 +85,9 @@ def test_a_proof_has_room_for_all_principals_in_a_policy() -> None:
 
 
 def test_a_policy_with_a_missing_principal_is_refused() -> None:
-    policy = key_policy(statement(Principal={"AWS": [ROOT_ARN, ALICE_ID]}), statement(NotPrincipal={"AWS": BOB_ARN}))
+    policy = make_key_policy(
+        make_statement(Principal={"AWS": [ROOT_ARN, ALICE_ID]}), make_statement(NotPrincipal={"AWS": BOB_ARN})
+    )
     everybody = {ACCOUNT: ACCOUNT, ALICE_ARN: ALICE_ID, BOB_ARN: "AIDABOB"}
     require_existing_principals(policy, everybody)
     for missing in everybody:

@@ -7,7 +7,7 @@ import pytest
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.patterns import compile_matcher, match_anything, parse_pattern
 
-MATCHES = {
+MATCHING_CASES = {
     "a text without wildcards matches itself": ("kms:encrypt", "kms:encrypt"),
     "the empty pattern matches the empty text": ("", ""),
     "a star matches the empty text": ("*", ""),
@@ -32,7 +32,7 @@ MATCHES = {
     "a dot is a dot": ("a.c", "a.c"),
     "characters beyond ASCII are characters": ("ä?*", "äöü"),
 }
-DIFFERS = {
+NON_MATCHING_CASES = {
     "a longer text does not match": ("abc", "abcd"),
     "a shorter text does not match": ("abc", "ab"),
     "another case does not match": ("abc", "ABC"),
@@ -50,19 +50,19 @@ DIFFERS = {
 }
 
 
-@pytest.mark.parametrize(("written", "text"), MATCHES.values(), ids=MATCHES.keys())
-def test_matches(written: str, text: str) -> None:
+@pytest.mark.parametrize(("written", "text"), MATCHING_CASES.values(), ids=MATCHING_CASES.keys())
+def test_patterns_match_the_expected_strings(written: str, text: str) -> None:
     """The pattern matches the text."""
     assert compile_matcher(parse_pattern(written))(text, PolicyEvaluationBudget())
 
 
-@pytest.mark.parametrize(("written", "text"), DIFFERS.values(), ids=DIFFERS.keys())
-def test_differs(written: str, text: str) -> None:
+@pytest.mark.parametrize(("written", "text"), NON_MATCHING_CASES.values(), ids=NON_MATCHING_CASES.keys())
+def test_patterns_do_not_match_other_strings(written: str, text: str) -> None:
     """The pattern does not match the text."""
     assert not compile_matcher(parse_pattern(written))(text, PolicyEvaluationBudget())
 
 
-def test_agrees_with_regular_expressions_on_every_short_text() -> None:
+def test_matching_agrees_with_regular_expressions_on_every_short_string() -> None:
     """For all patterns and texts of up to four of the same characters."""
 
     def words(replication_messages: str, most: int) -> list[str]:

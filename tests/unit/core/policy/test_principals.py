@@ -34,12 +34,12 @@ from tests.unit.core.policy.world import (
     STRANGER,
     decide,
     get_parse_error,
-    key_policy,
-    request,
-    statement,
+    make_key_policy,
+    make_policy_request,
+    make_statement,
 )
 
-NAMED: dict[str, tuple[Any, Principal]] = {
+MATCHING_CASES: dict[str, tuple[Any, Principal]] = {
     "a star is everyone of the account": ("*", ALICE),
     "a star among AWS principals is everyone": ({"AWS": "*"}, SESSION),
     "a star in a list is everyone": ({"AWS": [BOB_ARN, "*"]}, ALICE),
@@ -55,7 +55,7 @@ NAMED: dict[str, tuple[Any, Principal]] = {
     "a federated user is named by its ARN": ({"AWS": FEDERATED_ARN}, FEDERATED),
     "kinds of principals are alternatives": ({"Service": "logs.amazonaws.com", "AWS": ALICE_ARN}, ALICE),
 }
-NOT_NAMED: dict[str, tuple[Any, Principal]] = {
+NON_MATCHING_CASES: dict[str, tuple[Any, Principal]] = {
     "another user": ({"AWS": BOB_ARN}, ALICE),
     "another session, by the unique id of its role": ({"AWS": f"{ROLE_ID}:daily"}, SESSION),
     "a user without its path is another": ({"AWS": f"arn:aws:iam::{ACCOUNT}:user/alice"}, ALICE),
@@ -73,32 +73,45 @@ NOT_NAMED: dict[str, tuple[Any, Principal]] = {
 }
 
 
-@pytest.mark.parametrize(("element", "caller"), NAMED.values(), ids=NAMED.keys())
-def test_named(element: Any, caller: Principal) -> None:
+@pytest.mark.parametrize(("element", "caller"), MATCHING_CASES.values(), ids=MATCHING_CASES.keys())
+def test_a_principal_element_matches_the_callers_it_names(element: Any, caller: Principal) -> None:
     """The statement allows the principal, and a Deny statement denies it."""
-    assert decide(key_policy(statement(Principal=element)), request(caller)) == "allowed"
-    assert decide(key_policy(statement(), statement("Deny", Principal=element)), request(caller)) == "explicit"
+    assert decide(make_key_policy(make_statement(Principal=element)), make_policy_request(caller)) == "allowed"
+    assert (
+        decide(
+            make_key_policy(make_statement(), make_statement("Deny", Principal=element)), make_policy_request(caller)
+        )
+        == "explicit"
+    )
 
 
-@pytest.mark.parametrize(("element", "caller"), NOT_NAMED.values(), ids=NOT_NAMED.keys())
-def test_not_named(element: Any, caller: Principal) -> None:
+@pytest.mark.parametrize(("element", "caller"), NON_MATCHING_CASES.values(), ids=NON_MATCHING_CASES.keys())
+def test_a_principal_element_does_not_match_other_callers(element: Any, caller: Principal) -> None:
     """The statement has no effect on the principal."""
-    assert decide(key_policy(statement(Principal=element)), request(caller), (ALLOW_EVERYTHING,)) == "KEY"
-    assert decide(key_policy(statement(), statement("Deny", Principal=element)), request(caller)) == "allowed"
+    assert (
+        decide(make_key_policy(make_statement(Principal=element)), make_policy_request(caller), (ALLOW_EVERYTHING,))
+        == "KEY"
+    )
+    assert (
+        decide(
+            make_key_policy(make_statement(), make_statement("Deny", Principal=element)), make_policy_request(caller)
+        )
+        == "allowed"
+    )
 
 
 @pytest.mark.parametrize("element", [{"AWS": ACCOUNT}, {"AWS": ROOT_ARN}, {"AWS": [FOREIGN_ACCOUNT, ROOT_ARN]}])
 @pytest.mark.parametrize("caller", [ALICE, SESSION, FEDERATED])
 def test_naming_an_account_delegates_to_identity_policies(element: Any, caller: Principal) -> None:
     """A Deny statement applies to all of its principals."""
-    policy = key_policy(statement(Principal=element))
-    assert decide(policy, request(caller), NO_POLICIES) == "IDENTITY"
-    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
-    denying = key_policy(statement(), statement("Deny", Principal=element))
-    assert decide(denying, request(caller), (ALLOW_EVERYTHING,)) == "explicit"
+    policy = make_key_policy(make_statement(Principal=element))
+    assert decide(policy, make_policy_request(caller), NO_POLICIES) == "IDENTITY"
+    assert decide(policy, make_policy_request(caller), (ALLOW_EVERYTHING,)) == "allowed"
+    denying = make_key_policy(make_statement(), make_statement("Deny", Principal=element))
+    assert decide(denying, make_policy_request(caller), (ALLOW_EVERYTHING,)) == "explicit"
 
 
-INVALID: dict[str, Any] = {
+MALFORMED_PRINCIPALS: dict[str, Any] = {
     "no principal in an object": {},
     "a list of principals": ["*"],
     "an ARN without a kind": ALICE_ARN,
@@ -136,8 +149,8 @@ INVALID: dict[str, Any] = {
 }
 
 
-@pytest.mark.parametrize("element", INVALID.values(), ids=INVALID.keys())
-def test_invalid(element: Any) -> None:
+@pytest.mark.parametrize("element", MALFORMED_PRINCIPALS.values(), ids=MALFORMED_PRINCIPALS.keys())
+def test_malformed_principal_elements_are_rejected(element: Any) -> None:
     """The policy is refused, for Principal and for NotPrincipal."""
     bare = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
     for name in ("Principal", "NotPrincipal"):
@@ -148,14 +161,14 @@ def test_invalid(element: Any) -> None:
         assert "Statement 1: Policy contains a statement with one or more invalid principals: " in str(error.message)
 
 
-EXCEPTED: dict[str, tuple[list[str], Principal]] = {
+EXEMPT_CALLER_CASES: dict[str, tuple[list[str], Principal]] = {
     "a user whose account is listed too": ([ALICE_ARN, ROOT_ARN], ALICE),
     "a user by unique id": ([ALICE_ID, ACCOUNT], ALICE),
     "a session with its role and account": ([SESSION_ARN, ROLE_ARN, ROOT_ARN], SESSION),
     "the root user": ([ROOT_ARN], ROOT),
     "a root user of another account": ([OTHER_ROOT_ARN], OTHER_ROOT),
 }
-NOT_EXCEPTED: dict[str, tuple[list[str], Principal]] = {
+NON_EXEMPT_CALLER_CASES: dict[str, tuple[list[str], Principal]] = {
     "a user without its account": ([ALICE_ARN], ALICE),
     "an account without the user": ([ROOT_ARN], ALICE),
     "a session without its role": ([SESSION_ARN, ROOT_ARN], SESSION),
@@ -166,38 +179,38 @@ NOT_EXCEPTED: dict[str, tuple[list[str], Principal]] = {
 }
 
 
-@pytest.mark.parametrize(("listed", "caller"), EXCEPTED.values(), ids=EXCEPTED.keys())
+@pytest.mark.parametrize(("listed", "caller"), EXEMPT_CALLER_CASES.values(), ids=EXEMPT_CALLER_CASES.keys())
 def test_not_principal_exempts_callers_listed_completely(listed: list[str], caller: Principal) -> None:
     """From a Deny statement."""
-    policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
+    policy = make_key_policy(make_statement(), make_statement("Deny", NotPrincipal={"AWS": listed}))
+    assert decide(policy, make_policy_request(caller), (ALLOW_EVERYTHING,)) == "allowed"
 
 
-@pytest.mark.parametrize(("listed", "caller"), NOT_EXCEPTED.values(), ids=NOT_EXCEPTED.keys())
+@pytest.mark.parametrize(("listed", "caller"), NON_EXEMPT_CALLER_CASES.values(), ids=NON_EXEMPT_CALLER_CASES.keys())
 def test_not_principal_does_not_exempt_callers_listed_partly(listed: list[str], caller: Principal) -> None:
     """A Deny statement applies to them."""
-    policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "explicit"
+    policy = make_key_policy(make_statement(), make_statement("Deny", NotPrincipal={"AWS": listed}))
+    assert decide(policy, make_policy_request(caller), (ALLOW_EVERYTHING,)) == "explicit"
 
 
 @pytest.mark.parametrize("caller", [ALICE, SESSION], ids=["a user", "a role's session"])
 def test_not_principal_does_not_exempt_callers_with_a_boundary(caller: Principal) -> None:
     """Even if it lists them completely, as on AWS."""
     listed = [ALICE_ARN, SESSION_ARN, ROLE_ARN, ROOT_ARN]
-    policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
-    assert decide(policy, request(replace(caller, bounded=True)), (ALLOW_EVERYTHING,)) == "explicit"
+    policy = make_key_policy(make_statement(), make_statement("Deny", NotPrincipal={"AWS": listed}))
+    assert decide(policy, make_policy_request(caller), (ALLOW_EVERYTHING,)) == "allowed"
+    assert decide(policy, make_policy_request(replace(caller, bounded=True)), (ALLOW_EVERYTHING,)) == "explicit"
 
 
 @pytest.mark.parametrize("listed", [ALICE_ARN, ALICE_ID, ROOT_ARN])
 def test_not_principal_with_allow_excludes_callers_listed_partly(listed: str) -> None:
     """It allows all others."""
-    policy = key_policy(statement(NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(ALICE), (ALLOW_EVERYTHING,)) == "KEY"
-    assert decide(policy, request(STRANGER), (ALLOW_EVERYTHING,)) == "allowed"
+    policy = make_key_policy(make_statement(NotPrincipal={"AWS": listed}))
+    assert decide(policy, make_policy_request(ALICE), (ALLOW_EVERYTHING,)) == "KEY"
+    assert decide(policy, make_policy_request(STRANGER), (ALLOW_EVERYTHING,)) == "allowed"
 
 
-IMPOSSIBLE: dict[str, dict[str, str]] = {
+IMPOSSIBLE_CALLERS: dict[str, dict[str, str]] = {
     "a role itself": {"arn": ROLE_ARN},
     "a session without its role": {"arn": SESSION_ARN},
     "a session of a role of another name": {"arn": SESSION_ARN, "role": f"arn:aws:iam::{ACCOUNT}:role/other"},
@@ -211,7 +224,7 @@ IMPOSSIBLE: dict[str, dict[str, str]] = {
 }
 
 
-@pytest.mark.parametrize("arguments", IMPOSSIBLE.values(), ids=IMPOSSIBLE.keys())
+@pytest.mark.parametrize("arguments", IMPOSSIBLE_CALLERS.values(), ids=IMPOSSIBLE_CALLERS.keys())
 def test_principals_that_cannot_make_requests_are_refused(arguments: dict[str, str]) -> None:
     """Such as roles without a session."""
     with pytest.raises(FormatError):
@@ -228,7 +241,7 @@ def test_a_grant_names_one_principal(written: str) -> None:
 def test_services_and_providers_do_not_match_aws_principals() -> None:
     """Even if they have the same name."""
     caller = build_principal(SESSION_ARN, role=ROLE_ARN, provider="accounts.example.com")
-    service = key_policy(statement(Principal={"Service": "accounts.example.com"}))
-    provider = key_policy(statement(Principal={"Federated": "accounts.example.com"}))
-    assert decide(service, request(caller)) == "KEY"
-    assert decide(provider, request(caller)) == "allowed"
+    service = make_key_policy(make_statement(Principal={"Service": "accounts.example.com"}))
+    provider = make_key_policy(make_statement(Principal={"Federated": "accounts.example.com"}))
+    assert decide(service, make_policy_request(caller)) == "KEY"
+    assert decide(provider, make_policy_request(caller)) == "allowed"

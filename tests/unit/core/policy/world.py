@@ -47,7 +47,7 @@ STRANGER = build_principal("arn:aws:iam::777788889999:user/eve")
 Json = dict[str, Any]
 
 
-def statement(effect: str = "Allow", /, **elements: Any) -> Json:
+def make_statement(effect: str = "Allow", /, **elements: Any) -> Json:
     """Return a statement for everyone, every action and this key, with these elements replaced; None removes one."""
     written: Json = {"Effect": effect, "Principal": "*", "Action": "kms:*", "Resource": "*"}
     for name, opposite in (("NotPrincipal", "Principal"), ("NotAction", "Action"), ("NotResource", "Resource")):
@@ -61,7 +61,7 @@ def format_policy(*statements: Json, version: str = "2012-10-17") -> str:
     return json.dumps({"Version": version, "Statement": list(statements)})
 
 
-def key_policy(*statements: Json, version: str = "2012-10-17") -> CompiledPolicy:
+def make_key_policy(*statements: Json, version: str = "2012-10-17") -> CompiledPolicy:
     """Return a compiled key policy, without a limit on its cost."""
     return compile_policy(
         parse_policy(
@@ -76,7 +76,7 @@ def compile_attached_policy(*statements: Json, kind: PolicyKind = PolicyKind.IDE
     return compile_policy(parse_policy(format_policy(*bare), kind))
 
 
-def request(
+def make_policy_request(
     caller: Principal = ALICE,
     action: str = "kms:Encrypt",
     resource: str = KEY,
@@ -120,5 +120,5 @@ def get_parse_error(written: str | bytes, kind: PolicyKind = PolicyKind.KEY) -> 
     return refused.value
 
 
-ALLOW_EVERYTHING = compile_attached_policy(statement())
+ALLOW_EVERYTHING = compile_attached_policy(make_statement())
 NO_POLICIES: AttachedPolicies = ()

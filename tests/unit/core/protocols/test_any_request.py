@@ -22,16 +22,16 @@ from keystead.errors import ServiceError
 ACCESS_KEY, SECRET = "AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 CREDENTIALS = Credentials(ACCESS_KEY, SECRET, "the token")
 URL = "http://localhost/bucket/a%20b%2F%C3%BC//c~?prefix=x%2Fy&list-type=2&empty="
-MINUTE = 60_000
+ONE_MINUTE_MS = 60_000
 
 
-def now_of(request):
+def get_request_time_ms(request):
     """Return the time of a signed request, in milliseconds."""
     text = request.headers.get("X-Amz-Date") or urlsplit(request.url).query.split("X-Amz-Date=")[1][:16]
     return int(datetime.strptime(text, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp() * 1000)
 
 
-def signed(*, url=False, expires=600, to=URL, **headers):
+def make_signed_request(*, url=False, expires=600, to=URL, **headers):
     """Return a request that botocore signed."""
     request = AWSRequest(method="PUT", url=to, data=None if url else b"body", headers=headers)
     auth = (
@@ -43,11 +43,11 @@ def signed(*, url=False, expires=600, to=URL, **headers):
     return request
 
 
-def judged(request, now=None, longest_url=604_800, **changed):
+def verify_and_get_claims(request, now=None, longest_url=604_800, **changed):
     """Return the verified claims of a request."""
     parts = urlsplit(request.url)
     headers = {name.lower(): str(value) for name, value in request.headers.items()} | {"host": "localhost"} | changed
-    now = now_of(request) if now is None else now
+    now = get_request_time_ms(request) if now is None else now
     claims = parse_s3_signature("PUT", parts.path.encode(), parts.query.encode(), headers, now, longest_url)
     authorization = claims.authorization
     key = derive_signing_key(SECRET.encode(), authorization.date, authorization.region, authorization.service)
@@ -57,18 +57,18 @@ def judged(request, now=None, longest_url=604_800, **changed):
 @pytest.mark.parametrize("url", [False, True])
 def test_a_signature_of_botocore_verifies(url):
     """In the header and in the URL, with paths and queries that need encoding."""
-    claims = judged(signed(url=url, **{"x-amz-meta-a": " two  blanks "}))
+    claims = verify_and_get_claims(make_signed_request(url=url, **{"x-amz-meta-a": " two  blanks "}))
     assert (claims.authorization.access_key_id, claims.token, claims.is_url) == (ACCESS_KEY, b"the token", url)
 
 
 def test_a_slash_may_be_sent_encoded_and_signed_plain():
     """So Java's SDK has the second one of two."""
-    request = signed(to="http://localhost/bucket/a//b")
+    request = make_signed_request(to="http://localhost/bucket/a//b")
     request.url = "http://localhost/bucket/a/%2Fb"
-    assert b"%2F" not in judged(request).string_to_sign
+    assert b"%2F" not in verify_and_get_claims(request).string_to_sign
 
 
-def test_the_signer_makes_what_botocore_would():
+def test_the_signer_produces_the_same_signature_as_botocore():
     """For the object store behind the service."""
     headers = {"host": "localhost", "range": "bytes=0-1"}
     parts = urlsplit(URL)
@@ -92,33 +92,33 @@ def test_the_signer_makes_what_botocore_would():
 def test_a_changed_request_is_refused(changed, code):
     """Every header of Amazon's is signed, and so are host and payload."""
     with pytest.raises(ServiceError) as refused:
-        judged(signed(), **changed)
+        verify_and_get_claims(make_signed_request(), **changed)
     assert refused.value.code == code
 
 
 @pytest.mark.parametrize(
     ("url", "late", "code"),
     [
-        (False, 16 * MINUTE, "RequestTimeTooSkewed"),
-        (False, -16 * MINUTE, "RequestTimeTooSkewed"),
-        (True, 10 * MINUTE, "AccessDenied"),
-        (True, -16 * MINUTE, "RequestTimeTooSkewed"),
+        (False, 16 * ONE_MINUTE_MS, "RequestTimeTooSkewed"),
+        (False, -16 * ONE_MINUTE_MS, "RequestTimeTooSkewed"),
+        (True, 10 * ONE_MINUTE_MS, "AccessDenied"),
+        (True, -16 * ONE_MINUTE_MS, "RequestTimeTooSkewed"),
     ],
 )
-def test_a_signature_ends(url, late, code):
+def test_a_signature_expires(url, late, code):
     """After 15 minutes, or when its URL says so."""
-    request = signed(url=url)
+    request = make_signed_request(url=url)
     with pytest.raises(ServiceError) as refused:
-        judged(request, now_of(request) + late)
+        verify_and_get_claims(request, get_request_time_ms(request) + late)
     assert refused.value.code == code
 
 
 def test_the_configuration_limits_urls_further():
     """Whatever the URL says."""
-    request = signed(url=True)
-    judged(request, now_of(request) + 59_000, longest_url=60)
+    request = make_signed_request(url=True)
+    verify_and_get_claims(request, get_request_time_ms(request) + 59_000, longest_url=60)
     with pytest.raises(ServiceError, match="Request has expired"):
-        judged(request, now_of(request) + 60_000, longest_url=60)
+        verify_and_get_claims(request, get_request_time_ms(request) + 60_000, longest_url=60)
 
 
 def test_chunks_are_signed_one_after_another():
@@ -149,7 +149,7 @@ def test_chunks_are_signed_one_after_another():
 
 
 @pytest.mark.parametrize("expires", [0, 604_801, "9" * 5_000, "x"])
-def test_a_url_has_an_end(expires):
+def test_a_presigned_url_needs_a_valid_expiry(expires):
     """Also one with more digits than Python reads."""
     with pytest.raises(ServiceError, match="AuthorizationQueryParametersError"):
-        judged(signed(url=True, expires=expires))
+        verify_and_get_claims(make_signed_request(url=True, expires=expires))

@@ -24,13 +24,15 @@ VERSION = b"Version=2011-06-15"
 ROLE = "arn:aws:iam::111122223333:role/backup"
 
 
-def written(service: str, operation: str, **given: object) -> bytes:
+def serialize_with_botocore(service: str, operation: str, **given: object) -> bytes:
     """Return the body that a client sends."""
     request = create_serializer("query").serialize_to_request(given, MODELS[service].operation_model(operation))
     return urlencode(request["body"]).encode()
 
 
-def parsed(body: bytes, status: int, service: str = "sts", operation: str = "GetCallerIdentity") -> dict[str, Any]:
+def parse_with_botocore(
+    body: bytes, status: int, service: str = "sts", operation: str = "GetCallerIdentity"
+) -> dict[str, Any]:
     """Return what a client understands."""
     response = {"body": body, "status_code": status, "headers": {}}
     shape = MODELS[service].operation_model(operation).output_shape
@@ -42,7 +44,7 @@ def test_a_form_is_read_as_clients_write_it() -> None:
     """Structures in lists, numbers, an empty list, and text with what means something in forms."""
     tags = [{"Key": "team", "Value": "a b+c=é"}, {"Key": "empty", "Value": ""}]
     given = {"RoleSessionName": "ci", "DurationSeconds": 900, "PolicyArns": [], "Policy": "a&b=%41"}
-    form = decode(written("sts", "AssumeRole", RoleArn=ROLE, Tags=tags, **given))
+    form = decode(serialize_with_botocore("sts", "AssumeRole", RoleArn=ROLE, Tags=tags, **given))
     assert (form.service, form.action, repr(form)) == ("sts", "AssumeRole", "Form(sts:AssumeRole)")
     request = convert_parameters(form, sts_shapes.AssumeRoleRequest)
     assert (request.role_arn, request.role_session_name, request.duration_seconds) == (ROLE, "ci", 900)
@@ -53,7 +55,7 @@ def test_a_form_is_read_as_clients_write_it() -> None:
 def test_more_than_nine_members_keep_their_order() -> None:
     """Clients sort parameters by their text, so that 10 comes before 2."""
     keys = [str(number) for number in range(11)]
-    sent = b"&".join(sorted(written("iam", "UntagUser", UserName="eve", TagKeys=keys).split(b"&")))
+    sent = b"&".join(sorted(serialize_with_botocore("iam", "UntagUser", UserName="eve", TagKeys=keys).split(b"&")))
     assert convert_parameters(decode(sent), iam_shapes.UntagUserRequest).tag_keys == keys
 
 
@@ -81,7 +83,7 @@ def test_more_than_nine_members_keep_their_order() -> None:
         (b"a" * 131_073, "ValidationError"),
     ],
 )
-def test_a_form_with_two_readings_or_none_is_refused(body: bytes, code: str) -> None:
+def test_an_ambiguous_or_malformed_form_is_rejected(body: bytes, code: str) -> None:
     """So is one that is too long, and one that names no operation."""
     with pytest.raises(ServiceError) as refused:
         decode(body)
@@ -111,12 +113,12 @@ def test_parameters_are_those_of_the_service_model(given: bytes, message: str) -
     assert message in str(refused.value)
 
 
-def test_an_answer_has_all_that_was_asked() -> None:
+def test_a_response_contains_all_its_members() -> None:
     """Names may have characters that mean something in XML, and text keeps its line ends."""
     content = {"User": {"UserName": "<a>&b", "Path": "/\r\n/", "Tags": [{"Key": "a", "Value": "1"}]}}
-    answer = parsed(render_response("iam", "GetUser", content, "id"), 200, "iam", "GetUser")
+    answer = parse_with_botocore(render_response("iam", "GetUser", content, "id"), 200, "iam", "GetUser")
     assert answer == {**content, "ResponseMetadata": {"RequestId": "id", "HTTPStatusCode": 200, "HTTPHeaders": {}}}
-    answer = parsed(render_response("iam", "DeleteUser", None, "id"), 200, "iam", "DeleteUser")
+    answer = parse_with_botocore(render_response("iam", "DeleteUser", None, "id"), 200, "iam", "DeleteUser")
     assert answer["ResponseMetadata"]["RequestId"] == "id"
 
 
@@ -137,7 +139,7 @@ def test_errors_have_the_names_of_this_protocol(code: str, status: int, name: st
     """And its statuses; what the caller sent comes back as text."""
     assert translate_authentication_error_code(code) == name
     assert get_error_status(name) == status
-    answer = parsed(render_error("sts", name, "'<\u00e9>' & more", "id"), status)
+    answer = parse_with_botocore(render_error("sts", name, "'<\u00e9>' & more", "id"), status)
     assert answer["Error"] == {"Type": fault, "Code": name, "Message": "'<\u00e9>' & more"}
     assert answer["ResponseMetadata"]["RequestId"] == "id"
 

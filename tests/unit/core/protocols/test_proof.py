@@ -37,12 +37,12 @@ CLAIMS = Claims(
 PROOF = ClaimsProver(KEY).prove(CLAIMS)
 
 
-def signed(stated: bytes) -> bytes:
+def append_mac(stated: bytes) -> bytes:
     """Return what a voucher would have authenticated, whatever its form."""
     return stated + MAC.compute_tag(stated)
 
 
-def changed(**fields: object) -> bytes:
+def make_proof_with_claims(**fields: object) -> bytes:
     """Return a proof with other claims."""
     return ClaimsProver(KEY).prove(msgspec.structs.replace(CLAIMS, **fields))
 
@@ -52,7 +52,7 @@ def test_a_proof_proves_its_claims() -> None:
     assert verify_proof(MAC, PROOF, AUDIENCE, BODY, NOW) == CLAIMS
 
 
-def test_a_proof_of_another_key_is_forged() -> None:
+def test_a_proof_under_another_key_is_rejected_as_forged() -> None:
     """Without the proof key nobody can create a proof."""
     with pytest.raises(ProofForged):
         verify_proof(MAC, ClaimsProver(bytes(32)).prove(CLAIMS), AUDIENCE, BODY, NOW)
@@ -74,7 +74,7 @@ def test_a_proof_is_good_to_its_last_millisecond(now: int) -> None:
 def test_a_proof_with_a_long_life_is_refused() -> None:
     """A voucher cannot make proofs that live longer than the protocol has them."""
     with pytest.raises(ProofExpired):
-        verify_proof(MAC, changed(expires=NOW + PROOF_LIFETIME_MS + 1), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, make_proof_with_claims(expires=NOW + PROOF_LIFETIME_MS + 1), AUDIENCE, BODY, NOW)
 
 
 def test_a_proof_for_another_audience_is_refused() -> None:
@@ -91,7 +91,7 @@ def test_a_proof_of_another_body_is_refused(body: bytes) -> None:
 
 
 HEAD = PROOF[:65]
-STANDING: list[object] = [
+SHARED_CLAIM_FIELDS: list[object] = [
     "arn:aws:iam::123456789012:root",
     "123456789012",
     "eu-west-1",
@@ -106,9 +106,9 @@ STANDING: list[object] = [
 ]
 
 
-def test_a_proof_has_one_form() -> None:
+def test_a_proof_has_one_canonical_encoding() -> None:
     """A head of fixed size, then the standing claims."""
-    assert PROOF[:-32] == HEAD + msgspec.msgpack.encode(STANDING)
+    assert PROOF[:-32] == HEAD + msgspec.msgpack.encode(SHARED_CLAIM_FIELDS)
     assert (
         b"\x01" + bytes(16) + sha256(BODY) + NOW.to_bytes(8, "big") + (NOW + PROOF_LIFETIME_MS).to_bytes(8, "big")
         == HEAD
@@ -125,11 +125,11 @@ def test_a_proof_has_one_form() -> None:
         HEAD,
         PROOF[:-33],
         PROOF[:-32] + b"\x00",
-        HEAD + msgspec.msgpack.encode([*STANDING, ""]),
-        HEAD + msgspec.msgpack.encode([*STANDING, "alias/a", "more"]),
+        HEAD + msgspec.msgpack.encode([*SHARED_CLAIM_FIELDS, ""]),
+        HEAD + msgspec.msgpack.encode([*SHARED_CLAIM_FIELDS, "alias/a", "more"]),
         HEAD + msgspec.msgpack.encode({"principal": "me"}),
-        HEAD + msgspec.msgpack.encode([*STANDING[:4], b"short", *STANDING[5:]]),
-        HEAD + msgspec.msgpack.encode([*STANDING[:7], [b"link"], *STANDING[8:]]),
+        HEAD + msgspec.msgpack.encode([*SHARED_CLAIM_FIELDS[:4], b"short", *SHARED_CLAIM_FIELDS[5:]]),
+        HEAD + msgspec.msgpack.encode([*SHARED_CLAIM_FIELDS[:7], [b"link"], *SHARED_CLAIM_FIELDS[8:]]),
     ],
     ids=[
         "empty",
@@ -146,14 +146,14 @@ def test_a_proof_has_one_form() -> None:
         "chain",
     ],
 )
-def test_an_authentic_proof_of_another_form_is_refused(stated: bytes) -> None:
+def test_an_authentic_proof_in_another_format_is_rejected(stated: bytes) -> None:
     """Even what the voucher authenticated must have the one form of this version."""
     with pytest.raises(FormatError):
-        verify_proof(MAC, signed(stated), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, append_mac(stated), AUDIENCE, BODY, NOW)
 
 
 @given(st.integers(0, len(PROOF) * 8 - 1))
-def test_a_flipped_bit_is_forged(bit: int) -> None:
+def test_a_proof_with_a_flipped_bit_is_rejected_as_forged(bit: int) -> None:
     """No bit of a proof can be changed."""
     forged = bytearray(PROOF)
     forged[bit // 8] ^= 1 << bit % 8
@@ -167,10 +167,10 @@ def test_garbage_is_refused(garbage: bytes) -> None:
     with pytest.raises(ProofForged):
         verify_proof(MAC, garbage, AUDIENCE, BODY, NOW)
     with pytest.raises(Refusal):
-        verify_proof(MAC, signed(garbage), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, append_mac(garbage), AUDIENCE, BODY, NOW)
 
 
-def test_a_proof_key_follows_from_the_session_key() -> None:
+def test_a_proof_key_is_derived_from_the_session_key() -> None:
     """Both ends derive the same key, and it is not the session key."""
     key, again = bytearray(32), bytearray(32)
     derive_authentication_mac_key(KEY, key)

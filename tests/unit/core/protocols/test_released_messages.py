@@ -9,7 +9,7 @@ import pytest
 from keystead.core.protocols.module_session import messages, work
 
 RELEASES = Path(__file__).parents[3] / "releases"
-SENT = json.loads(max(RELEASES.glob("*/messages.json")).read_text())
+RELEASED_MESSAGES = json.loads(max(RELEASES.glob("*/messages.json")).read_text())
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "calls": messages.decode_call,
     "replies": messages.decode_reply,
@@ -24,6 +24,6 @@ def test_messages_of_the_last_release_are_unchanged(kind: str) -> None:
 
     A new message needs a number of its own instead (``docs/reference/compatibility.md``).
     """
-    assert SENT[kind]
-    for message in SENT[kind]:
+    assert RELEASED_MESSAGES[kind]
+    for message in RELEASED_MESSAGES[kind]:
         DECODERS[kind](bytes.fromhex(message))

@@ -23,8 +23,8 @@ from tests.simulators.vault import SimulatedVault
 FAR, THIRD = Region("us-west-2"), Region("ap-south-1")
 PRIMARY = MultiRegionState(primary=REGION, replicas=(FAR,), offered=(THIRD,), edition=2, unacknowledged=(FAR,))
 REPLICA = MultiRegionState(primary=FAR, replicas=(REGION, THIRD), edition=2, unacknowledged=(THIRD, FAR))
-PENDING: dict[str, object] = {"state": "PendingDeletion", "deletion": 7}
-NEWEST = SimulatedVault().newest_domain_key
+PENDING_DELETION_FIELDS: dict[str, object] = {"state": "PendingDeletion", "deletion": 7}
+NEWEST_DOMAIN_KEY = SimulatedVault().newest_domain_key
 
 
 @pytest.fixture(scope="module")
@@ -33,23 +33,27 @@ def service() -> SimulatedService:
     return SimulatedService()
 
 
-def related(service: SimulatedService, knows: MultiRegionState, **fields: object) -> VerifiedKeyRecord:
+def make_multi_region_key(service: SimulatedService, knows: MultiRegionState, **fields: object) -> VerifiedKeyRecord:
     """Return a multi-Region key with this state of its related keys, and other metadata fields."""
     key = service.open(service.records[service.create(multi_region=True)])
     return replace(key, metadata=replace(key.metadata, multi_region=knows, **fields))
 
 
-def after(service: SimulatedService, key: VerifiedKeyRecord, told: MessageContents) -> KeyMetadata:
+def get_metadata_after_message(service: SimulatedService, key: VerifiedKeyRecord, told: MessageContents) -> KeyMetadata:
     """Return the key's metadata after a message."""
-    return written(service, key, apply_replication_message(service.vault, key, told, {}, service.clock))
+    return get_metadata_after_change(
+        service, key, apply_replication_message(service.vault, key, told, {}, service.clock)
+    )
 
 
-def written(service: SimulatedService, key: VerifiedKeyRecord, change: KeyTransaction | None) -> KeyMetadata:
+def get_metadata_after_change(
+    service: SimulatedService, key: VerifiedKeyRecord, change: KeyTransaction | None
+) -> KeyMetadata:
     """Return the key's metadata after a change, if there is one."""
     return key.metadata if change is None else service.open(KeyRecord(change.keys[0].head, {}, {})).metadata
 
 
-def replication_message(
+def make_replication_message(
     key: VerifiedKeyRecord, sender: Region = FAR, *, ended: bool = False, **said: Any
 ) -> MessageContents:
     """Return a message with the key's own shared properties, except for those in ``said``."""
@@ -68,9 +72,9 @@ def replication_message(
 
 def test_a_message_about_another_key_is_refused(service: SimulatedService) -> None:
     """The front end chooses which record it submits with a message."""
-    key, other = related(service, PRIMARY), related(service, PRIMARY)
+    key, other = make_multi_region_key(service, PRIMARY), make_multi_region_key(service, PRIMARY)
     single = service.open(service.records[service.create()])
-    told = replication_message(key)
+    told = make_replication_message(key)
     for shown, about in (
         (other, told),
         (key, replace(told, account=OTHER_ACCOUNT)),
@@ -129,8 +133,10 @@ def test_messages_acknowledge_editions_and_report_replicas(
     service: SimulatedService, knows: MultiRegionState, sender: Region, said: dict[str, Any], changed: dict[str, object]
 ) -> None:
     """They update which regions are unacknowledged, and which have a replica."""
-    key = related(service, knows)
-    assert after(service, key, replication_message(key, sender, **said)).multi_region == replace(knows, **changed)
+    key = make_multi_region_key(service, knows)
+    assert get_metadata_after_message(
+        service, key, make_replication_message(key, sender, **said)
+    ).multi_region == replace(knows, **changed)
 
 
 @pytest.mark.parametrize(
@@ -145,7 +151,7 @@ def test_messages_acknowledge_editions_and_report_replicas(
         (
             7,
             {"former": (REGION,)},
-            {"former": (REGION,), "edition": 3, "unacknowledged": (THIRD,), "sent_until": NEWEST},
+            {"former": (REGION,), "edition": 3, "unacknowledged": (THIRD,), "sent_until": NEWEST_DOMAIN_KEY},
         ),
         (7, {"primary": THIRD}, {"primary": THIRD, "unacknowledged": (THIRD,)}),
         (7, {"primary": REGION, "replicas": (THIRD, FAR)}, {"replicas": (THIRD, FAR), "edition": 3}),
@@ -166,8 +172,10 @@ def test_a_replica_adopts_the_edition_of_its_primary(
     service: SimulatedService, shredded: int, said: dict[str, Any], changed: dict[str, object]
 ) -> None:
     """It stays an edition behind if another key has to send the rest."""
-    key = related(service, REPLICA, shredded=shredded)
-    metadata = after(service, key, replication_message(key, edition=3, rotation_period=90, rotation_due=7, **said))
+    key = make_multi_region_key(service, REPLICA, shredded=shredded)
+    metadata = get_metadata_after_message(
+        service, key, make_replication_message(key, edition=3, rotation_period=90, rotation_due=7, **said)
+    )
     assert metadata.multi_region == replace(REPLICA, **changed)
     assert metadata.rotation_period == (90 if "edition" in changed and not shredded else 0)
 
@@ -176,9 +184,9 @@ def test_a_replica_adopts_the_edition_of_its_primary(
     ("knows", "before", "state"),
     [
         (PRIMARY, {}, "Enabled"),
-        (PRIMARY, PENDING, "PendingReplicaDeletion"),
-        (replace(PRIMARY, replicas=()), PENDING, "PendingDeletion"),
-        (REPLICA, PENDING, "PendingDeletion"),
+        (PRIMARY, PENDING_DELETION_FIELDS, "PendingReplicaDeletion"),
+        (replace(PRIMARY, replicas=()), PENDING_DELETION_FIELDS, "PendingDeletion"),
+        (REPLICA, PENDING_DELETION_FIELDS, "PendingDeletion"),
     ],
     ids=["not to be deleted", "a primary", "a primary without replicas", "a replica"],
 )
@@ -186,29 +194,29 @@ def test_only_the_deletion_of_a_primary_waits_for_replicas(
     service: SimulatedService, knows: MultiRegionState, before: dict[str, object], state: str
 ) -> None:
     """A replica is deleted on its date, whatever related keys exist."""
-    key = related(service, knows, **before)
-    assert after(service, key, replication_message(key)).state == state
+    key = make_multi_region_key(service, knows, **before)
+    assert get_metadata_after_message(service, key, make_replication_message(key)).state == state
 
 
-SETTLED = replace(PRIMARY, offered=(), unacknowledged=())
+SYNCHRONIZED_PRIMARY = replace(PRIMARY, offered=(), unacknowledged=())
 NEXT_STEPS: dict[str, tuple[MultiRegionState, dict[str, object], dict[str, object]]] = {
     "the last replica is deleted": (
-        replace(SETTLED, replicas=()),
+        replace(SYNCHRONIZED_PRIMARY, replicas=()),
         {"state": "PendingReplicaDeletion", "deletion_window": 7},
         {"state": "PendingDeletion", "deletion": 7 * DAY_MS + 1},
     ),
     "the primary ended before its replica": (
-        SETTLED,
+        SYNCHRONIZED_PRIMARY,
         {"shredded": 7},
         {
             "multi_region": replace(
-                SETTLED, primary=FAR, replicas=(), former=(REGION,), edition=3, unacknowledged=(FAR,)
+                SYNCHRONIZED_PRIMARY, primary=FAR, replicas=(), former=(REGION,), edition=3, unacknowledged=(FAR,)
             )
         },
     ),
-    "a deletion waits for a replica": (SETTLED, {"state": "PendingReplicaDeletion"}, {}),
-    "the primary ended after its replicas": (replace(SETTLED, replicas=()), {"shredded": 7}, {}),
-    "nothing is pending": (SETTLED, {}, {}),
+    "a deletion waits for a replica": (SYNCHRONIZED_PRIMARY, {"state": "PendingReplicaDeletion"}, {}),
+    "the primary ended after its replicas": (replace(SYNCHRONIZED_PRIMARY, replicas=()), {"shredded": 7}, {}),
+    "nothing is pending": (SYNCHRONIZED_PRIMARY, {}, {}),
 }
 
 
@@ -217,16 +225,16 @@ def test_a_primary_takes_its_next_step_once_replicas_allow_it(
     service: SimulatedService, knows: MultiRegionState, before: dict[str, object], changed: dict[str, object]
 ) -> None:
     """``has_pending_replication`` reports the key then."""
-    key = related(service, knows, **before)
+    key = make_multi_region_key(service, knows, **before)
     assert has_pending_replication(key.metadata) is bool(changed)
-    metadata = written(service, key, finish_step_waiting_for_replicas(service.vault, key, 1))
+    metadata = get_metadata_after_change(service, key, finish_step_waiting_for_replicas(service.vault, key, 1))
     assert {name: getattr(metadata, name) for name in changed} == changed
     assert (metadata is key.metadata) is not bool(changed)
 
 
 def test_an_excluded_primary_is_given_up_once(service: SimulatedService) -> None:
     """Only if its domain is excluded. Later domain keys are not awaited again."""
-    ended = related(service, REPLICA, shredded=7)
+    ended = make_multi_region_key(service, REPLICA, shredded=7)
     assert stop_awaiting_primary(service.vault, ended, lambda _: False) is None
     assert stop_awaiting_primary(service.vault, ended, lambda region: region == FAR) is not None
     again = replace(ended, metadata=replace(ended.metadata, multi_region=replace(REPLICA, sent_until=bytes(16))))

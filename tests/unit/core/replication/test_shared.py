@@ -21,7 +21,7 @@ REPLICA = MultiRegionState(primary=FAR, replicas=(REGION,))
 def metadata() -> KeyMetadata:
     """A key of one region."""
     service = SimulatedService()
-    return service.key_metadata(service.create())
+    return service.read_key_metadata(service.create())
 
 
 @pytest.mark.parametrize(

@@ -28,14 +28,16 @@ def key(service: SimulatedService) -> VerifiedKeyRecord:
 
 
 @pytest.fixture
-def waiting(service: SimulatedService, key: VerifiedKeyRecord) -> VerifiedKeyRecord:
+def key_with_pending_material(service: SimulatedService, key: VerifiedKeyRecord) -> VerifiedKeyRecord:
     """The same key with pending material for its second version."""
     new = service.vault.generate_encrypted_key_material(key.metadata, PENDING_VERSION_NUMBER)
     metadata = replace(key.metadata, pending=build_key_version(new, 7, "ON_DEMAND"))
     return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION_NUMBER: new.change.token})
 
 
-def told(key: VerifiedKeyRecord, *materials: bytes, waits: bytes = b"") -> MultiRegionSharedProperties:
+def make_shared_properties(
+    key: VerifiedKeyRecord, *materials: bytes, waits: bytes = b""
+) -> MultiRegionSharedProperties:
     """Return shared properties with these material ids as versions, and ``waits`` as the pending one."""
     known = get_shared_properties(key.metadata)
     assert known is not None
@@ -44,57 +46,88 @@ def told(key: VerifiedKeyRecord, *materials: bytes, waits: bytes = b"") -> Multi
     return replace(known, versions=tuple(versions), pending=pending)
 
 
-def sent(service: SimulatedService, key: VerifiedKeyRecord) -> PlaintextMaterial:
+def make_replicated_material(service: SimulatedService, key: VerifiedKeyRecord) -> PlaintextMaterial:
     """Return fresh material, as from a message."""
     secret = Secret.from_buffer(service.vault.generate_random(32))
     return PlaintextMaterial(secret, compute_material_id(key.metadata.key_id, secret.view, b""), b"")
 
 
 def test_pending_material_becomes_the_version_of_the_primary(
-    service: SimulatedService, waiting: VerifiedKeyRecord
+    service: SimulatedService, key_with_pending_material: VerifiedKeyRecord
 ) -> None:
     """The message needs no material then. If the primary chose other material, the pending one is removed."""
-    first, second = waiting.metadata.newest_version, waiting.metadata.pending
+    first, second = key_with_pending_material.metadata.newest_version, key_with_pending_material.metadata.pending
     assert second is not None
-    received = synchronize_versions(service.vault, waiting, told(waiting, first.material_id, second.material_id), {})
+    received = synchronize_versions(
+        service.vault,
+        key_with_pending_material,
+        make_shared_properties(key_with_pending_material, first.material_id, second.material_id),
+        {},
+    )
     assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_VERSION_NUMBER,))
     assert [one.material_id for one in received.fields["versions"]] == [first.material_id, second.material_id]
     assert received.fields["pending"] is None
-    other = sent(service, waiting)
-    received = synchronize_versions(service.vault, waiting, told(waiting, first.material_id, other.id), {2: other})
+    other = make_replicated_material(service, key_with_pending_material)
+    received = synchronize_versions(
+        service.vault,
+        key_with_pending_material,
+        make_shared_properties(key_with_pending_material, first.material_id, other.id),
+        {2: other},
+    )
     assert received.fields["versions"][-1].material_id == other.id
 
 
 def test_pending_material_stays_until_the_primary_changes_it(
-    service: SimulatedService, waiting: VerifiedKeyRecord
+    service: SimulatedService, key_with_pending_material: VerifiedKeyRecord
 ) -> None:
     """The primary may discard or replace it."""
-    known, waits = waiting.metadata.newest_version.material_id, waiting.metadata.pending
+    known, waits = (
+        key_with_pending_material.metadata.newest_version.material_id,
+        key_with_pending_material.metadata.pending,
+    )
     assert waits is not None
-    same = synchronize_versions(service.vault, waiting, told(waiting, known, waits=waits.material_id), {})
+    same = synchronize_versions(
+        service.vault,
+        key_with_pending_material,
+        make_shared_properties(key_with_pending_material, known, waits=waits.material_id),
+        {},
+    )
     assert (same.tokens, same.removed, same.fields["pending"]) == ((), (), waits)
-    none = synchronize_versions(service.vault, waiting, told(waiting, known), {})
+    none = synchronize_versions(
+        service.vault, key_with_pending_material, make_shared_properties(key_with_pending_material, known), {}
+    )
     assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_VERSION_NUMBER,), None)
-    other = sent(service, waiting)
+    other = make_replicated_material(service, key_with_pending_material)
     replaced = synchronize_versions(
-        service.vault, waiting, told(waiting, known, waits=other.id), {PENDING_VERSION_NUMBER: other}
+        service.vault,
+        key_with_pending_material,
+        make_shared_properties(key_with_pending_material, known, waits=other.id),
+        {PENDING_VERSION_NUMBER: other},
     )
     assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_VERSION_NUMBER], ())
     assert replaced.fields["pending"].material_id == other.id
 
 
 def test_material_to_be_imported_here_is_listed_without_a_token(
-    service: SimulatedService, key: VerifiedKeyRecord, waiting: VerifiedKeyRecord
+    service: SimulatedService, key: VerifiedKeyRecord, key_with_pending_material: VerifiedKeyRecord
 ) -> None:
     """Only its id is known."""
     begun = synchronize_versions(
-        service.vault, key, told(key, key.metadata.newest_version.material_id, waits=bytes(32)), {}
+        service.vault, key, make_shared_properties(key, key.metadata.newest_version.material_id, waits=bytes(32)), {}
     )
     assert (begun.tokens, begun.removed, begun.fields["pending"].has_material) == ((), (), False)
-    first, second = waiting.metadata.newest_version, waiting.metadata.pending
+    first, second = key_with_pending_material.metadata.newest_version, key_with_pending_material.metadata.pending
     assert second is not None
-    lacking = replace(waiting, metadata=replace(waiting.metadata, pending=replace(second, removed_from=bytes(16))))
-    received = synchronize_versions(service.vault, lacking, told(waiting, first.material_id, second.material_id), {})
+    lacking = replace(
+        key_with_pending_material,
+        metadata=replace(key_with_pending_material.metadata, pending=replace(second, removed_from=bytes(16))),
+    )
+    received = synchronize_versions(
+        service.vault,
+        lacking,
+        make_shared_properties(key_with_pending_material, first.material_id, second.material_id),
+        {},
+    )
     assert (received.tokens, received.removed) == ((), (PENDING_VERSION_NUMBER,))
     assert [one.has_material for one in received.fields["versions"]] == [True, False]
 
@@ -102,7 +135,7 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
 def test_no_message_replaces_an_existing_version(service: SimulatedService, key: VerifiedKeyRecord) -> None:
     """Its ciphertexts could not be decrypted any more."""
     with pytest.raises(RecordError, match="do not match the key's versions"):
-        synchronize_versions(service.vault, key, told(key, bytes(32)), {})
+        synchronize_versions(service.vault, key, make_shared_properties(key, bytes(32)), {})
 
 
 def test_material_that_does_not_match_its_id_is_refused(service: SimulatedService, key: VerifiedKeyRecord) -> None:
@@ -110,5 +143,8 @@ def test_material_that_does_not_match_its_id_is_refused(service: SimulatedServic
     material = {2: PlaintextMaterial(Secret.zeros(32), b"another".ljust(32), b"")}
     with pytest.raises(RecordError, match="does not match its id"):
         synchronize_versions(
-            service.vault, key, told(key, key.metadata.newest_version.material_id, bytes(32)), material
+            service.vault,
+            key,
+            make_shared_properties(key, key.metadata.newest_version.material_id, bytes(32)),
+            material,
         )

@@ -24,7 +24,7 @@ from tests.simulators.archived_module import ADDRESS, ARCHIVER, RETENTION_DAYS, 
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
-DAY = 86_400_000
+ONE_DAY_MS = 86_400_000
 Job = ArchivedTrail | AuditFileCleanup | EventDelivery
 
 
@@ -38,7 +38,7 @@ class Log:
         self.events.append({"event": event, **fields})
 
 
-class Collected:
+class FakeCollector:
     """A log collector that may fail after some events."""
 
     name = "logs.example:6514"
@@ -61,7 +61,7 @@ class World:
     def __init__(self, folder: Path) -> None:
         self.module = ArchivedModule()
         self.log = Log()
-        self.collector = Collected()
+        self.collector = FakeCollector()
         self.disk = MemoryDisk(SeededRandomness(1, "archiver"))
         self.folders = (folder / "one", folder / "two")
         for archive in self.folders:
@@ -84,19 +84,19 @@ class World:
 
         asyncio.run(work())
 
-    def grow_old(self) -> None:
+    def advance_past_retention(self) -> None:
         """Let so much time pass that the module wants to remove what it has."""
         self.module.host.log.changed = self.module.host.domain.clock.now()
-        self.module.wait((RETENTION_DAYS + 1) * DAY)
+        self.module.wait((RETENTION_DAYS + 1) * ONE_DAY_MS)
 
-    def archived(self, folder: int = 0) -> dict[str, list[Path]]:
+    def list_archived_files(self, folder: int = 0) -> dict[str, list[Path]]:
         """Return the files of each archived trail."""
         trails = sorted(self.folders[folder].iterdir())
         name = self.module.host.module.identity.id.hex()
         return {trail.name.replace(name, "trail"): sorted(trail.iterdir()) for trail in trails}
 
 
-def uses(files: list[Path]) -> list[int]:
+def read_record_numbers(files: list[Path]) -> list[int]:
     """Verify parts, and return the numbers of the uses in them."""
     reader, found = TrailReader(), []
     for file in files:
@@ -109,27 +109,27 @@ def uses(files: list[Path]) -> list[int]:
 def world(tmp_path: Path) -> World:
     """Return a module with three finished parts of two uses, and one that it writes."""
     world = World(tmp_path)
-    world.module.write_parts(3)
+    world.module.write_audit_files(3)
     world.module.use()
     return world
 
 
-def test_finished_parts_are_copied_to_every_archive(world: World) -> None:
+def test_finished_audit_files_are_copied_to_every_archive(world: World) -> None:
     world.update()
     for folder in (0, 1):
-        (files,) = world.archived(folder).values()
+        (files,) = world.list_archived_files(folder).values()
         assert [file.name for file in files] == [format_audit_file_name(part) for part in (1, 2, 3)]
-        assert uses(files) == [1, 2, 3, 4, 5, 6]
+        assert read_record_numbers(files) == [1, 2, 3, 4, 5, 6]
     world.module.wait()
     world.update()
-    assert uses(world.archived()["trail"]) == [1, 2, 3, 4, 5, 6, 7]
+    assert read_record_numbers(world.list_archived_files()["trail"]) == [1, 2, 3, 4, 5, 6, 7]
     assert world.log.events == []
 
 
 def test_a_restarted_archiver_continues(world: World) -> None:
     """It writes nothing again, also if the module has restarted or removed parts meanwhile."""
     world.update()
-    written = {file: file.stat().st_mtime_ns for file in world.archived()["trail"]}
+    written = {file: file.stat().st_mtime_ns for file in world.list_archived_files()["trail"]}
     world.module.host.start()
     world.module.use()
     del world.module.host.log.files[1], world.module.host.log.files[2], world.module.host.log.files[3]
@@ -137,66 +137,70 @@ def test_a_restarted_archiver_continues(world: World) -> None:
     for _ in range(2):
         world.restart()
         world.update()
-    files = world.archived()["trail"]
-    assert uses(files) == [1, 2, 3, 4, 5, 6, 7, 8]
+    files = world.list_archived_files()["trail"]
+    assert read_record_numbers(files) == [1, 2, 3, 4, 5, 6, 7, 8]
     assert {file: file.stat().st_mtime_ns for file in files[:3]} == written
     assert world.log.events == []
 
 
-def test_what_a_crash_left_is_not_archived(world: World) -> None:
+def test_leftovers_of_a_crash_are_not_archived(world: World) -> None:
     """An incomplete block, and allocated space."""
     world.module.host.log.files[4] += b"\0\0\1\0torn" + bytes(5000)
     world.module.host.start()
     world.module.use()
     world.module.wait()
     world.update()
-    assert uses(world.archived()["trail"]) == [1, 2, 3, 4, 5, 6, 7, 8]
+    assert read_record_numbers(world.list_archived_files()["trail"]) == [1, 2, 3, 4, 5, 6, 7, 8]
 
 
-def restored(world: World) -> None:
+def restore_module_from_backup(world: World) -> None:
     """Restore the module from a backup, which has no trail."""
     world.module.restore()
     world.module.uses = 0
-    world.module.write_parts(2)
+    world.module.write_audit_files(2)
 
 
-def without_a_part(world: World) -> None:
+def lose_unarchived_files(world: World) -> None:
     """Write two parts, and remove all but the last one, before they are archived."""
-    world.module.write_parts(2)
+    world.module.write_audit_files(2)
     files = world.module.host.log.files
     for part in sorted(files)[:-1]:
         del files[part]
 
 
-def damaged(world: World) -> None:
+def damage_last_archived_file(world: World) -> None:
     """Change the last archived part."""
-    file = world.archived()["trail"][-1]
+    file = world.list_archived_files()["trail"][-1]
     file.write_bytes(file.read_bytes()[:-1])
-    world.module.write_parts(1)
+    world.module.write_audit_files(1)
     world.restart()
 
 
 @pytest.mark.parametrize(
     ("harm", "again"),
-    [(restored, [1, 2, 3, 4]), (without_a_part, [10, 11]), (damaged, list(range(1, 10)))],
+    [
+        (restore_module_from_backup, [1, 2, 3, 4]),
+        (lose_unarchived_files, [10, 11]),
+        (damage_last_archived_file, list(range(1, 10))),
+    ],
     ids=["a new trail", "a missing part", "a damaged archive"],
 )
-def test_a_trail_that_does_not_continue_is_kept_apart(
+def test_a_discontinuous_audit_trail_is_archived_separately(
     world: World, harm: Callable[[World], None], again: list[int]
 ) -> None:
     """What was archived stays as it is, and the log says so."""
     world.update()
-    before = {file: file.read_bytes() for file in world.archived()["trail"]}
+    before = {file: file.read_bytes() for file in world.list_archived_files()["trail"]}
     harm(world)
-    before |= {file: file.read_bytes() for file in world.archived()["trail"]}
+    before |= {file: file.read_bytes() for file in world.list_archived_files()["trail"]}
     for _ in range(2):
         world.update(world.copies[0])
-    assert uses(world.archived()["trail-2"]) == again
-    assert {file: file.read_bytes() for file in world.archived()["trail"]} == before
+    assert read_record_numbers(world.list_archived_files()["trail-2"]) == again
+    assert {file: file.read_bytes() for file in world.list_archived_files()["trail"]} == before
     assert [event["event"] for event in world.log.events] == ["trail_not_continued"]
 
 
-def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: World) -> None:
+def test_a_damaged_audit_file_is_archived_and_later_files_begin_a_new_trail(world: World) -> None:
     """Once, however often the archiver looks or restarts. What is older is still removed from the module's disk."""
     changed = world.module.host.log.files[2]
     changed[changed.index((4).to_bytes(16, "big"))] ^= 1
@@ -204,7 +208,7 @@ def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: Wo
         world.update(*world.copies)
         world.update(*world.copies)
         world.restart()
-    archived = world.archived()
+    archived = world.list_archived_files()
     assert {name: [file.name for file in files] for name, files in archived.items()} == {
         "trail": [format_audit_file_name(1), format_audit_file_name(2)],
         "trail-2": [format_audit_file_name(3)],
@@ -212,42 +216,42 @@ def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: Wo
     assert archived["trail"][1].read_bytes() == changed
     world.module.wait()
     world.update(*world.copies)
-    assert uses(world.archived()["trail-2"]) == [5, 6, 7]
-    world.grow_old()
+    assert read_record_numbers(world.list_archived_files()["trail-2"]) == [5, 6, 7]
+    world.advance_past_retention()
     with pytest.raises(TrailBroken, match="audit file 2"):
         world.update(world.removal)
     assert sorted(world.module.host.log.files) == [2, 3, 4]
 
 
-def test_an_interrupted_beginning_is_continued(world: World) -> None:
+def test_the_interrupted_archiving_of_a_new_audit_trail_is_resumed(world: World) -> None:
     """The folder of a trail may exist without any part."""
     folder = world.folders[0] / world.module.host.module.identity.id.hex()
     folder.mkdir()
     (folder / f"{format_audit_file_name(1)}.new").touch()
     world.update(world.copies[0])
-    assert list(world.archived()) == ["trail"]
+    assert list(world.list_archived_files()) == ["trail"]
     assert world.log.events == []
 
 
-def test_only_what_every_archive_has_is_removed(world: World) -> None:
+def test_only_audit_files_that_are_in_every_archive_are_removed(world: World) -> None:
     """What is left on the module's disk continues the archived parts."""
     world.update(world.copies[0])
-    world.grow_old()
+    world.advance_past_retention()
     world.update(world.removal)
     assert len(world.module.host.log.files) == 4
     world.update(world.copies[1], world.removal)
     assert sorted(world.module.host.log.files) == [4]
     reader = TrailReader()
-    for file in world.archived()["trail"]:
+    for file in world.list_archived_files()["trail"]:
         assert list(reader.read(file.read_bytes()))
     assert [entry.number for entry in reader.read(world.module.host.log.read(4))] == [7]
 
 
-def test_a_part_is_read_back_before_it_is_removed(world: World) -> None:
+def test_an_audit_file_is_read_back_before_it_is_removed(world: World) -> None:
     """If an archive has lost or changed it, the module keeps its own."""
     world.update()
-    world.grow_old()
-    first, second, third = world.archived(1)["trail"]
+    world.advance_past_retention()
+    first, second, third = world.list_archived_files(1)["trail"]
     content = first.read_bytes()
     for wrong in (content[:-1], second.read_bytes()):
         first.write_bytes(wrong)
@@ -266,7 +270,7 @@ def test_a_part_is_read_back_before_it_is_removed(world: World) -> None:
 
 def test_without_an_archive_nothing_is_removed(world: World) -> None:
     """A log collector is none."""
-    world.grow_old()
+    world.advance_past_retention()
     world.update(AuditFileCleanup((), world.module.trail, ARCHIVER))
     assert len(world.module.host.log.files) == 4
 
@@ -285,39 +289,39 @@ def test_a_collector_gets_each_event_at_least_once(world: World) -> None:
     assert len(world.collector.numbers) == 7
 
 
-def test_a_collector_gets_from_the_archive_what_the_module_has_removed(world: World) -> None:
+def test_a_collector_gets_events_from_the_archive_if_the_module_removed_them(world: World) -> None:
     """Parts that nobody has any more are left out."""
     world.collector.fails_after = 2
     with pytest.raises(ConnectionResetError):
         world.update(world.delivery)
     world.collector.fails_after = None
     world.update(*world.copies)
-    world.grow_old()
+    world.advance_past_retention()
     world.update(world.removal)
     world.restart()
     with pytest.raises(Exception, match="has not responded yet"):
         world.update(world.delivery)
     world.update()
     assert world.collector.numbers == [1, 2, 3, 4, 5, 6, 7]
-    without_a_part(world)
+    lose_unarchived_files(world)
     world.update(world.delivery)
     assert world.collector.numbers == [1, 2, 3, 4, 5, 6, 7, 10, 11]
 
 
 def test_a_collector_gets_a_new_trail_from_its_beginning(world: World) -> None:
     world.update()
-    restored(world)
+    restore_module_from_backup(world)
     world.update(world.delivery)
     assert world.collector.numbers == [1, 2, 3, 4, 5, 6, 1, 2, 3, 4]
     world.update()
     world.module.restore()
     world.module.uses = 0
-    world.module.write_parts(3)  # one more than the collector had of the last trail
+    world.module.write_audit_files(3)  # one more than the collector had of the last trail
     world.update(world.delivery)
     assert world.collector.numbers[10:] == [1, 2, 3, 4, 5, 6]
 
 
-def test_damage_in_a_part_does_not_stop_the_events_after_it(world: World) -> None:
+def test_damage_in_an_audit_file_does_not_block_later_events(world: World) -> None:
     changed = world.module.host.log.files[2]
     changed[changed.index((4).to_bytes(16, "big"))] ^= 1
     world.update(world.delivery)
@@ -336,7 +340,7 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
     async def scenario() -> None:
         running = asyncio.create_task(archiver.run())
         await asyncio.sleep(20)
-        assert uses(world.archived(1)["trail"]) == [1, 2, 3, 4, 5, 6]
+        assert read_record_numbers(world.list_archived_files(1)["trail"]) == [1, 2, 3, 4, 5, 6]
         names = [archive.name for archive in world.archives] + [world.collector.name]
         assert list(archiver.collect_samples()) == [
             UNARCHIVED_AUDIT_FILES_METRIC.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
@@ -346,14 +350,18 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
         world.module.is_down = False
         world.collector.fails_after = None
         world.folders[0].with_name("unmounted").rename(world.folders[0])
-        world.grow_old()
+        world.advance_past_retention()
         await asyncio.sleep(20)
         running.cancel()
 
     simulate(scenario, 1)
     assert [sample.value for sample in archiver.collect_samples()] == [0, 0, 0]
-    assert world.archived(0).keys() == world.archived(1).keys() == {"trail"}
-    assert uses(world.archived()["trail"]) == uses(world.archived(1)["trail"]) == [1, 2, 3, 4, 5, 6, 7]
+    assert world.list_archived_files(0).keys() == world.list_archived_files(1).keys() == {"trail"}
+    assert (
+        read_record_numbers(world.list_archived_files()["trail"])
+        == read_record_numbers(world.list_archived_files(1)["trail"])
+        == [1, 2, 3, 4, 5, 6, 7]
+    )
     assert world.collector.numbers == [1, 2, 3, 4, 5, 6, 7]
     assert sorted(world.module.host.log.files) == [4]
     assert {event["event"] for event in world.log.events} == {
@@ -384,10 +392,10 @@ def test_only_the_same_trail_continues() -> None:
     """By the digest of the last block, whether the part is the next one or the same."""
     module, other = ArchivedModule(), ArchivedModule()
     for one in (module, other):
-        one.write_parts(1)
-    other.write_parts(1)
-    module.wait(DAY)
-    module.write_parts(1)
+        one.write_audit_files(1)
+    other.write_audit_files(1)
+    module.wait(ONE_DAY_MS)
+    module.write_audit_files(1)
     first, second = (module.host.log.read(part) for part in (1, 2))
     archived = archiving.verify_audit_file(first)
     assert archiving.is_last_or_next_file_in_archive(second, archived)

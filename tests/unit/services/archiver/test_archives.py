@@ -15,8 +15,8 @@ from keystead.errors import OperatorError, PeerUnavailable, TrailBroken
 from keystead.identifiers import ModuleId
 from keystead.services.archiver.archives import Archive, choose_next_trail_name
 
-ONE = "0" * 31 + "1"
-PAGE = 3
+TRAIL_ID = "0" * 31 + "1"
+PAGE_SIZE = 3
 """Entries in one answer of the storage service."""
 
 
@@ -24,13 +24,13 @@ class Bucket(ThreadingHTTPServer):
     """A storage service on this host, with the four requests that the archive sends."""
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Requests)
+        super().__init__(("127.0.0.1", 0), BucketRequestHandler)
         self.objects: dict[str, bytes] = {}
         self.is_closed = False
         """Whether it denies everything."""
 
 
-class Requests(BaseHTTPRequestHandler):
+class BucketRequestHandler(BaseHTTPRequestHandler):
     """Answers requests for ``/bucket/KEY``."""
 
     server: Bucket
@@ -38,11 +38,11 @@ class Requests(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Return an object, or a list of objects and folders."""
-        key, query = self._target()
+        key, query = self._parse_target()
         if self.server.is_closed:
             self._refuse(403, "AccessDenied")
         elif not key:
-            self._answer(200, self._listed(query).encode())
+            self._answer(200, self._render_listing(query).encode())
         elif key not in self.server.objects:
             self._refuse(404, "NoSuchKey")
         else:
@@ -51,17 +51,17 @@ class Requests(BaseHTTPRequestHandler):
 
     def do_HEAD(self) -> None:
         """Tell whether there is an object."""
-        key, _ = self._target()
+        key, _ = self._parse_target()
         self.send_response(403 if self.server.is_closed else 200 if key in self.server.objects else 404)
         self.send_header("Content-Length", "0")
         self.end_headers()
 
     def do_PUT(self) -> None:
         """Store an object that does not exist."""
-        key, _ = self._target()
+        key, _ = self._parse_target()
         content = self.rfile.read(int(self.headers["Content-Length"]))
         if self.headers.get("Content-Encoding") == "aws-chunked":
-            content = unchunked(content)
+            content = decode_chunked_body(content)
         assert self.headers["If-None-Match"] == "*"
         if self.server.is_closed:
             self._refuse(403, "AccessDenied")
@@ -71,13 +71,13 @@ class Requests(BaseHTTPRequestHandler):
             self.server.objects[key] = content
             self._answer(200, b"")
 
-    def _target(self) -> tuple[str, dict[str, str]]:
+    def _parse_target(self) -> tuple[str, dict[str, str]]:
         parts = urlsplit(self.path)
         bucket, _, key = unquote(parts.path).lstrip("/").partition("/")
         assert bucket == "bucket"
         return key, {name: values[0] for name, values in parse_qs(parts.query).items()}
 
-    def _listed(self, query: dict[str, str]) -> str:
+    def _render_listing(self, query: dict[str, str]) -> str:
         prefix = query.get("prefix", "")
         after = query.get("continuation-token") or query.get("start-after", "")
         found = {}
@@ -87,9 +87,9 @@ class Requests(BaseHTTPRequestHandler):
                 found[prefix + name + slash] = f"<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>"
                 if not slash:
                     found[key] = f"<Contents><Key>{key}</Key></Contents>"
-        page = [name for name in found if name > after][: PAGE + 1]
-        more = f"<NextContinuationToken>{page[-2]}</NextContinuationToken>" if len(page) > PAGE else ""
-        entries = "".join(found[name] for name in page[:PAGE])
+        page = [name for name in found if name > after][: PAGE_SIZE + 1]
+        more = f"<NextContinuationToken>{page[-2]}</NextContinuationToken>" if len(page) > PAGE_SIZE else ""
+        entries = "".join(found[name] for name in page[:PAGE_SIZE])
         return (
             f"<ListBucketResult><IsTruncated>{str(bool(more)).lower()}</IsTruncated>{more}{entries}</ListBucketResult>"
         )
@@ -107,7 +107,7 @@ class Requests(BaseHTTPRequestHandler):
         """Log nothing."""
 
 
-def unchunked(content: bytes) -> bytes:
+def decode_chunked_body(content: bytes) -> bytes:
     """Return the data of a body with a checksum behind it."""
     size, _, rest = content.partition(b"\r\n")
     return rest[: int(size.partition(b";")[0], 16)]
@@ -144,26 +144,26 @@ def archive(request: pytest.FixtureRequest, tmp_path: Path) -> Archive:
     return open_archive("s3://bucket/audit/trails/")
 
 
-def test_parts_are_stored_once(archive: Archive) -> None:
+def test_audit_files_are_stored_once(archive: Archive) -> None:
     """Storing the same part again, as after an interruption, changes nothing. Another one is refused."""
-    archive.store(ONE, 1, b"one")
-    archive.store(ONE, 1, b"one")
+    archive.store(TRAIL_ID, 1, b"one")
+    archive.store(TRAIL_ID, 1, b"one")
     with pytest.raises(TrailBroken, match=r"audit file 1 .* different content"):
-        archive.store(ONE, 1, b"other")
-    assert (archive.read(ONE, 1), archive.read(ONE, 1, 2)) == (b"one", b"on")
-    assert [archive.has_audit_file(ONE, part) for part in (1, 2)] == [True, False]
+        archive.store(TRAIL_ID, 1, b"other")
+    assert (archive.read(TRAIL_ID, 1), archive.read(TRAIL_ID, 1, 2)) == (b"one", b"on")
+    assert [archive.has_audit_file(TRAIL_ID, part) for part in (1, 2)] == [True, False]
 
 
-def test_trails_and_parts_are_listed_in_order(archive: Archive) -> None:
+def test_audit_trails_and_files_are_listed_in_order(archive: Archive) -> None:
     """However many there are."""
-    for trail in (f"{ONE}-10", ONE, f"{ONE}-2", "f" * 32, "a" * 32):
+    for trail in (f"{TRAIL_ID}-10", TRAIL_ID, f"{TRAIL_ID}-2", "f" * 32, "a" * 32):
         archive.store(trail, 1, b"")
     for part in (12, 2, 100, 11, 3):
-        archive.store(ONE, part, b"")
-    assert archive.list_trails() == [ONE, f"{ONE}-2", f"{ONE}-10", "a" * 32, "f" * 32]
-    assert archive.list_audit_file_numbers(ONE) == [1, 2, 3, 11, 12, 100]
-    assert archive.list_audit_file_numbers(ONE, 11) == [11, 12, 100]
-    assert choose_next_trail_name(ModuleId(bytes.fromhex(ONE)), archive.list_trails()) == f"{ONE}-11"
+        archive.store(TRAIL_ID, part, b"")
+    assert archive.list_trails() == [TRAIL_ID, f"{TRAIL_ID}-2", f"{TRAIL_ID}-10", "a" * 32, "f" * 32]
+    assert archive.list_audit_file_numbers(TRAIL_ID) == [1, 2, 3, 11, 12, 100]
+    assert archive.list_audit_file_numbers(TRAIL_ID, 11) == [11, 12, 100]
+    assert choose_next_trail_name(ModuleId(bytes.fromhex(TRAIL_ID)), archive.list_trails()) == f"{TRAIL_ID}-11"
     assert choose_next_trail_name(ModuleId(bytes(16)), archive.list_trails()) == "0" * 32
 
 
@@ -176,13 +176,13 @@ def unmount(archive: Archive) -> None:
     "call",
     [
         lambda one: one.list_trails(),
-        lambda one: one.has_audit_file(ONE, 1),
-        lambda one: one.read(ONE, 1),
-        lambda one: one.store(ONE, 1, b"one"),
+        lambda one: one.has_audit_file(TRAIL_ID, 1),
+        lambda one: one.read(TRAIL_ID, 1),
+        lambda one: one.store(TRAIL_ID, 1, b"one"),
     ],
     ids=["list", "look", "read", "store"],
 )
-def test_a_failure_is_told(call: Callable[[Archive], object], bucket: Bucket, tmp_path: Path) -> None:
+def test_a_failure_is_reported(call: Callable[[Archive], object], bucket: Bucket, tmp_path: Path) -> None:
     """A directory that is gone is not created again: its disk may not be mounted."""
     bucket.is_closed = True
     with pytest.raises(PeerUnavailable, match=r"AccessDenied|403"):
@@ -196,6 +196,6 @@ def test_a_failure_is_told(call: Callable[[Archive], object], bucket: Bucket, tm
 
 
 @pytest.mark.parametrize("place", ["s3://", "s3://bucket?region=here", "https://bucket.example/"])
-def test_what_is_no_archive_is_refused(place: str) -> None:
+def test_an_invalid_archive_location_is_rejected(place: str) -> None:
     with pytest.raises(OperatorError, match=re.escape(place)):
         open_archive(place)

@@ -68,7 +68,7 @@ class Server:
         self._listener.close()
 
 
-def collector(server: Server, authorities: str, own: str = "") -> SyslogCollector:
+def make_collector(server: Server, authorities: str, own: str = "") -> SyslogCollector:
     """Return the collector as the archiver's configuration describes it."""
     configuration = AuditConfiguration("", "", "", [server.place], authorities, own)
     _, (found,) = open_destinations(configuration)
@@ -82,7 +82,7 @@ def entries(tmp_path: Path) -> list[AuditEntry]:
     return list(TrailReader().read((tmp_path / "trail" / "1.log").read_bytes()))
 
 
-def messages(received: bytes) -> Iterator[str]:
+def split_messages(received: bytes) -> Iterator[str]:
     """Yield the messages, each of which follows its length."""
     while received:
         size, _, rest = received.partition(b" ")
@@ -94,10 +94,10 @@ def messages(received: bytes) -> Iterator[str]:
 def test_a_collector_gets_each_event_as_a_message(tmp_path: Path, entries: list[AuditEntry], end: Ending) -> None:
     server = Server(tmp_path, end)
     try:
-        collector(server, server.authorities).send(entries)
+        make_collector(server, server.authorities).send(entries)
     finally:
         server.close()
-    received = list(messages(server.received))
+    received = list(split_messages(server.received))
     assert [line.partition("{")[2] for line in received] == [format_event_line(one)[1:] for one in entries]
     header, event = received[0].split(" - audit - ")
     assert header == f"<110>1 2027-01-15T08:00:01.000000Z {socket.gethostname()} keystead"
@@ -108,7 +108,7 @@ def test_a_collector_that_resets_the_connection_may_lack_events(tmp_path: Path, 
     server = Server(tmp_path, reset)
     try:
         with pytest.raises(ConnectionResetError):
-            collector(server, server.authorities).send(entries)
+            make_collector(server, server.authorities).send(entries)
     finally:
         server.close()
 
@@ -125,7 +125,7 @@ def test_a_collector_that_ends_early_lacks_events(tmp_path: Path, entries: list[
 
     try:
         with pytest.raises(OSError, match=r"."):
-            collector(server, server.authorities).send(some_later())
+            make_collector(server, server.authorities).send(some_later())
     finally:
         server.close()
     assert server.received == sent_at_once
@@ -158,7 +158,7 @@ def test_a_collector_can_demand_a_certificate(tmp_path: Path, entries: list[Audi
         server = Server(tmp_path, ssl.SSLSocket.unwrap, known=str(tmp_path / "both.pem"))
         try:
             with nullcontext() if own else pytest.raises(OSError, match=r"."):
-                collector(server, server.authorities, own).send(entries)
+                make_collector(server, server.authorities, own).send(entries)
         finally:
             server.close()
         assert bool(server.received) is bool(own)
@@ -169,7 +169,7 @@ def test_an_unknown_collector_gets_nothing(tmp_path: Path, entries: list[AuditEn
     server = Server(tmp_path, ssl.SSLSocket.unwrap)
     try:
         with pytest.raises(ssl.SSLCertVerificationError):
-            collector(server, "").send(entries)
+            make_collector(server, "").send(entries)
     finally:
         server.close()
     assert server.received == b""
@@ -178,12 +178,12 @@ def test_an_unknown_collector_gets_nothing(tmp_path: Path, entries: list[AuditEn
 @pytest.mark.parametrize(
     "place", ["syslog+tls://", "syslog+tls://:6514", "syslog+tls://a:port", "syslog+tls://a/b", "syslog+tls://a@b"]
 )
-def test_what_is_no_address_is_refused(place: str) -> None:
+def test_an_invalid_address_is_rejected(place: str) -> None:
     with pytest.raises(OperatorError, match=r"write syslog\+tls://HOST:PORT"):
         open_destinations(AuditConfiguration("", "", "", [place]))
 
 
-def test_unusable_certificates_are_told(tmp_path: Path) -> None:
+def test_unusable_certificates_are_reported(tmp_path: Path) -> None:
     """Whether the file is missing or has none."""
     (tmp_path / "empty").touch()
     for files in ({"collector_authorities": "nowhere"}, {"collector_cert": str(tmp_path / "empty")}):

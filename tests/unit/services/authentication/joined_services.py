@@ -16,7 +16,7 @@ from keystead.services.authentication.server import ClientConnection
 from keystead.services.authentication.sharing import IdentityStoreSynchronizer, update_encryption_keys
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness, SettableClock
 
 SEEDED_RANDOMNESS = SeededRandomness(3, "joined services")
@@ -121,7 +121,7 @@ class Host:
     """The authentication service of one host."""
 
     def __init__(self, name, domain, database, wire):
-        self.person = person(name, Permission.VOUCH)
+        self.person = make_person(name, Permission.VOUCH)
         self.identity = OperatorIdentity(operator=self.person.operator.id, key=self.person.key)
         self.domain = domain
         self.database = database
@@ -130,7 +130,7 @@ class Host:
         self.disk = MemoryDisk(SEEDED_RANDOMNESS)
         self.problems: list[str] = []
         self.merges: list[Any] = []
-        self.key_stores = person(f"{name} key stores").key
+        self.key_stores = make_person(f"{name} key stores").key
 
     def start(self):
         """Start the service on what is on the disk."""
@@ -163,23 +163,23 @@ class Host:
             raise ConflictError("another host was faster")
         self.database.row = (generation, sealed)
 
-    def client(self, other):
+    def make_peer_client(self, other):
         """Return a client of another host's service."""
         return IdentityStoreClient(self.wire, other, self.identity, lambda: self.domain.state, SEEDED_RANDOMNESS)
 
     async def join(self, other):
         """Get the identity store from another host, as a new host does."""
-        given = await self.client(other).fetch_identity_store_if_newer(0, b"")
+        given = await self.make_peer_client(other).fetch_identity_store_if_newer(0, b"")
         assert given is not None
         assert given.key is not None
         self.disk.write(format_sealed_file_name(IDENTITY_STORE_NAME), given.sealed)
         self.disk.write(list_key_file_names(IDENTITY_STORE_NAME)[0], bytes(given.key.view))
         return self.start()
 
-    async def look(self, *others):
+    async def synchronize(self, *others):
         """Poll the database and these other hosts."""
         await self.sharing.synchronize_with_database(self.database)
-        await self.sharing.synchronize_with_peers([self.client(other) for other in others])
+        await self.sharing.synchronize_with_peers([self.make_peer_client(other) for other in others])
 
     def follow(self, domain=None, renewed=None, now=DEFAULT_TIME_MS):
         """Follow the newest state of the domain, or an older one; return whether the keys were replaced."""
@@ -197,6 +197,6 @@ class Host:
         """Revoke an access key."""
         self.credentials.replace_identities(remove_access_key(self.credentials.identities, key_id))
 
-    def knows(self, key_id):
+    def has_access_key(self, key_id):
         """Whether the service accepts an access key."""
         return self.credentials.find(key_id, None) is not None

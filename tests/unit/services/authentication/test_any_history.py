@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from keystead.core.identities.principals import add_access_key
 from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.joined_services import ACCOUNT, Database, Domain, Host, Wire
 
-STEPS = 40
+STEP_COUNT = 40
 
 
 class History:
@@ -38,7 +38,7 @@ class History:
         if self.dice.random() < 0.4:
             self.database.shown = self.dice.choice([None, *self.rows])
         if self.dice.random() < 0.6:
-            asyncio.run(host.look(*self.dice.sample("abc", self.dice.randrange(3))))
+            asyncio.run(host.synchronize(*self.dice.sample("abc", self.dice.randrange(3))))
         else:
             self.change(host)
         for one in self.hosts:
@@ -67,15 +67,15 @@ class History:
         self.database.shown = None
         for _ in range(2):
             for host in self.hosts:
-                asyncio.run(host.look(*"abc".replace(host.name, "")))
+                asyncio.run(host.synchronize(*"abc".replace(host.name, "")))
 
 
-def test_no_host_goes_back():
+def test_no_host_reverts_to_an_older_identity_store():
     """A replaced access key is accepted nowhere in the end."""
     for _ in range(choose_repetitions(5, 500)):
-        with fresh_seed() as seed:
+        with use_random_seed() as seed:
             history = History(seed)
-            for _ in range(STEPS):
+            for _ in range(STEP_COUNT):
                 history.step()
             history.settle()
             assert [host.credentials.identities for host in history.hosts] == [history.newest] * 3

@@ -15,7 +15,7 @@ from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.services.authentication.audit_trail import AuditTrailViewForArchiver, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
-LATER = 1_000_000
+LATER_TIME_MS = 1_000_000
 
 
 @pytest.fixture
@@ -27,43 +27,43 @@ def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
 
 
 @pytest.fixture
-def archived(tmp_path: Path) -> AuditTrailViewForArchiver:
+def archivable_trail(tmp_path: Path) -> AuditTrailViewForArchiver:
     """Return it as the archiver gets it."""
     return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
 
 
 def finish(archived: AuditTrailViewForArchiver) -> int:
     """Finish the current part; return the number of the last finished one."""
-    archived.rotate_file_if_started_before(HostClock().now() + LATER)
+    archived.rotate_file_if_started_before(HostClock().now() + LATER_TIME_MS)
     return archived.last_finished_file_number
 
 
-def test_a_part_is_finished_while_others_write(
-    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+def test_an_audit_file_is_finished_while_others_write(
+    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """They go on in the next one. An empty part is never finished."""
-    assert finish(archived) == 0
+    assert finish(archivable_trail) == 0
     trail.record(AUDIT_EVENT)
-    archived.rotate_file_if_started_before(HostClock().now() - LATER)
-    assert (archived.last_finished_file_number, archived.get_disk_usage().oldest) == (0, 1)
-    assert [finish(archived) for _ in range(3)] == [1, 1, 1]
+    archivable_trail.rotate_file_if_started_before(HostClock().now() - LATER_TIME_MS)
+    assert (archivable_trail.last_finished_file_number, archivable_trail.get_disk_usage().oldest) == (0, 1)
+    assert [finish(archivable_trail) for _ in range(3)] == [1, 1, 1]
     trail.record(AUDIT_EVENT)
     with open_identity_trail(tmp_path, KEY, tmp_path) as command:
         command.record(AUDIT_EVENT)
     trail.record(AUDIT_EVENT)
-    assert finish(archived) == 2
+    assert finish(archivable_trail) == 2
     reader, found = read_host_audit_trail(tmp_path)
     assert (len(found), reader.signed, reader.part) == (4, 4, 3)
 
 
-def test_what_is_archived_can_go(
-    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+def test_archived_audit_files_can_be_removed(
+    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """The rest is a valid trail, and goes on."""
     trail.record(AUDIT_EVENT)
-    finish(archived)
-    content = archived.read(1, 0, archiving.MAX_CHUNK_BYTES)
-    archived.remove_oldest_file(1, archiving.verify_audit_file(content).digest)
+    finish(archivable_trail)
+    content = archivable_trail.read(1, 0, archiving.MAX_CHUNK_BYTES)
+    archivable_trail.remove_oldest_file(1, archiving.verify_audit_file(content).digest)
     trail.record(AUDIT_EVENT)
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
     assert [path.name for path in folder.iterdir()] == ["2.log"]
@@ -71,34 +71,34 @@ def test_what_is_archived_can_go(
     assert entry.number == 2
 
 
-def test_the_archiver_waits_for_nobody(
-    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+def test_the_archiver_does_not_wait_for_writers(
+    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """A command that was stopped while it writes must not stop the service, which answers the archiver itself."""
     trail.record(AUDIT_EVENT)
     stopped = HostDisk(tmp_path / format_trail_directory_name(SERVICE.operator.id))
     stopped.lock()
-    assert finish(archived) == 0
+    assert finish(archivable_trail) == 0
     stopped.unlock()
-    assert finish(archived) == 1
+    assert finish(archivable_trail) == 1
 
 
 def test_nothing_is_archived_before_the_upgrade_is_finished(
-    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
     publish_data_format_level(HostDisk(tmp_path / "domain", public=True), 2)
     trail.record(AUDIT_EVENT)
-    assert (finish(archived), archived.get_disk_usage().oldest) == (0, 0)
+    assert (finish(archivable_trail), archivable_trail.get_disk_usage().oldest) == (0, 0)
 
 
 def test_a_trail_can_be_moved_as_a_whole(
-    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
     trail.record(AUDIT_EVENT)
-    finish(archived)
+    finish(archivable_trail)
     trail.record(AUDIT_EVENT)
     (folder / "2.log").rename(tmp_path / "evidence")
     with pytest.raises(NotWrittenDown, match="audit file 2 has disappeared"):

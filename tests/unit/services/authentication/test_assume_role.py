@@ -36,17 +36,17 @@ APP, DEPLOY, FOREIGN = (
     f"arn:aws:iam::{ACCOUNT}:role/deploy",
     f"arn:aws:iam::{OTHER}:role/deploy",
 )
-HOUR = 3_600_000
-READ = f"arn:aws:iam::{ACCOUNT}:policy/read"
-TAKE = json.dumps({"Statement": {"Effect": "Allow", "Action": "sts:*", "Resource": "*"}})
+ONE_HOUR_MS = 3_600_000
+READ_POLICY_ARN = f"arn:aws:iam::{ACCOUNT}:policy/read"
+ASSUME_ROLE_POLICY = json.dumps({"Statement": {"Effect": "Allow", "Action": "sts:*", "Resource": "*"}})
 
 
-def user(name, account=ACCOUNT):
+def make_user_arn(name, account=ACCOUNT):
     """Return the ARN of a user."""
     return f"arn:aws:iam::{account}:user/{name}"
 
 
-def statement(principal, *actions, effect="Allow", **conditions):
+def make_trust_statement(principal, *actions, effect="Allow", **conditions):
     """Return a statement of a trust policy, by default for AssumeRole."""
     one = {"Effect": effect, "Principal": {"AWS": principal}, "Action": list(actions) or "sts:AssumeRole"}
     return one | ({"Condition": conditions} if conditions else {})
@@ -60,10 +60,13 @@ class Service:
         self.disk = MemoryDisk(dice)
         self.credentials = CredentialStore(self.disk, dice)
         self.keys = {}
-        users = [Identity(user(name), f"AIDA{name.upper():A>16}", (TAKE,)) for name in ("alice", "bob")]
+        users = [
+            Identity(make_user_arn(name), f"AIDA{name.upper():A>16}", (ASSUME_ROLE_POLICY,))
+            for name in ("alice", "bob")
+        ]
         users += [
-            Identity(user("eve"), f"AIDA{'EVE':A>16}"),
-            Identity(user("bob", OTHER), f"AIDA{'OTHER':A>16}", (TAKE,)),
+            Identity(make_user_arn("eve"), f"AIDA{'EVE':A>16}"),
+            Identity(make_user_arn("bob", OTHER), f"AIDA{'OTHER':A>16}", (ASSUME_ROLE_POLICY,)),
         ]
         register = (Identity(root_arn(ACCOUNT), ACCOUNT), Identity(root_arn(OTHER), OTHER), *users)
         for one in (register[0], *users):
@@ -81,7 +84,7 @@ class Service:
             self.credentials, SignatureVerifier(self.credentials), regions, change, make_memory_trail(), dice, nobody
         )
 
-    def role(self, arn, *statements, **members):
+    def put_role(self, arn, *statements, **members):
         """Register a role with this trust policy."""
         register = tuple(one for one in self.credentials.identities if one.arn != arn)
         written = json.dumps({"Version": "2012-10-17", "Statement": statements}) if statements else ""
@@ -89,7 +92,7 @@ class Service:
         unique_id = f"AROA{arn[-6:].upper().replace('/', 'A'):A>16}"
         self.credentials.replace_identities((*register, Identity(arn, unique_id, trust=trust, **members)))
 
-    def take(self, key, arn, now=DEFAULT_TIME_MS, **parameters):
+    def assume_role(self, key, arn, now=DEFAULT_TIME_MS, **parameters):
         """Take a role with an access key or with credentials of a session; return these of the new one.
 
         Raises ServiceError with the code in the answer.
@@ -109,17 +112,21 @@ class Service:
         answer = asyncio.run(self.requests.handle(authentication.IdentityRequest(1, received, body), now))
         text = answer.body.decode()
         if answer.status != 200:
-            raise ServiceError(part(text, "Code"), part(text, "Message"))
-        return part(text, "AccessKeyId"), part(text, "SecretAccessKey"), part(text, "SessionToken")
+            raise ServiceError(get_element_text(text, "Code"), get_element_text(text, "Message"))
+        return (
+            get_element_text(text, "AccessKeyId"),
+            get_element_text(text, "SecretAccessKey"),
+            get_element_text(text, "SessionToken"),
+        )
 
-    def holder(self, key):
+    def identify_caller(self, key):
         """Return whom these credentials stand for."""
         found = self.credentials.find(key[0], key[2].encode())
         assert found is not None
         return found
 
 
-def part(text, name):
+def get_element_text(text, name):
     """Return the text of an element."""
     return text.partition(f"<{name}>")[2].partition(f"</{name}>")[0]
 
@@ -129,188 +136,209 @@ def service():
     return Service()
 
 
-def refused(code, match=""):
+def expect_error_code(code, match=""):
     """Expect an error with this code."""
     return pytest.raises(ServiceError, match=f"^{code}: .*{match}")
 
 
-def test_who_may_take_a_role_is_said_on_both_sides(service):
+def test_trust_policy_and_identity_policy_decide_who_may_assume_a_role(service):
     """Within the account it is enough that the role names the user. Else a policy of the user must allow it too."""
-    alice, eve, stranger = (service.keys[one] for one in (user("alice"), user("eve"), user("bob", OTHER)))
-    service.role(APP, statement([user("eve"), user("bob", OTHER)]))
-    service.role(DEPLOY, statement([ACCOUNT]))
+    alice, eve, stranger = (
+        service.keys[one] for one in (make_user_arn("alice"), make_user_arn("eve"), make_user_arn("bob", OTHER))
+    )
+    service.put_role(APP, make_trust_statement([make_user_arn("eve"), make_user_arn("bob", OTHER)]))
+    service.put_role(DEPLOY, make_trust_statement([ACCOUNT]))
     for key, arn in ((eve, APP), (stranger, APP), (alice, DEPLOY)):
-        assert service.holder(service.take(key, arn)).holder.attached.role == arn
-    service.role(FOREIGN, statement([user("eve"), user("alice")]))
-    service.take(alice, FOREIGN)
+        assert service.identify_caller(service.assume_role(key, arn)).holder.attached.role == arn
+    service.put_role(FOREIGN, make_trust_statement([make_user_arn("eve"), make_user_arn("alice")]))
+    service.assume_role(alice, FOREIGN)
     for key, arn in ((alice, APP), (eve, DEPLOY), (stranger, DEPLOY), (eve, FOREIGN)):
-        with refused("AccessDenied", f"not authorized to perform: sts:AssumeRole on resource: {arn}"):
-            service.take(key, arn)
+        with expect_error_code("AccessDenied", f"not authorized to perform: sts:AssumeRole on resource: {arn}"):
+            service.assume_role(key, arn)
 
 
 def test_a_role_without_a_trust_policy_admits_nobody(service):
     """The answer is that for a role which does not exist."""
-    service.role(APP)
+    service.put_role(APP)
     messages = []
     for arn in (APP, DEPLOY):
-        with refused("AccessDenied") as error:
-            service.take(service.keys[user("alice")], arn)
+        with expect_error_code("AccessDenied") as error:
+            service.assume_role(service.keys[make_user_arn("alice")], arn)
         messages.append(error.value.message.replace(arn, "ROLE"))
     assert len(set(messages)) == 1
-    service.role(APP, statement("*"))
-    with refused("AccessDenied", "root accounts"):
-        service.take(service.keys[root_arn(ACCOUNT)], APP)
+    service.put_role(APP, make_trust_statement("*"))
+    with expect_error_code("AccessDenied", "root accounts"):
+        service.assume_role(service.keys[root_arn(ACCOUNT)], APP)
 
 
-def test_a_role_that_a_command_has_just_registered_can_be_taken(service):
+def test_a_role_that_a_command_has_just_created_can_be_assumed(service):
     """Also by whom it has begun to trust just now."""
     serving = service.credentials
     service.credentials = CredentialStore(service.disk, SeededRandomness(6, "command"))
-    for trusted in (user("eve"), user("alice")):
-        service.role(APP, statement(trusted))
-        service.take(service.keys[trusted], APP)
+    for trusted in (make_user_arn("eve"), make_user_arn("alice")):
+        service.put_role(APP, make_trust_statement(trusted))
+        service.assume_role(service.keys[trusted], APP)
     assert serving.contents_without_secrets.identities[-1].arn == APP
 
 
-def test_conditions_of_a_trust_policy_hold(service):
+def test_conditions_of_a_trust_policy_are_enforced(service):
     """About the caller, and about what the request says of the session."""
-    alice = service.keys[user("alice")]
+    alice = service.keys[make_user_arn("alice")]
     wanted = {"sts:ExternalId": "id-7", "sts:RoleSessionName": "${aws:username}"}
-    service.role(APP, statement(user("alice"), StringEquals=wanted))
-    service.take(alice, APP, ExternalId="id-7", RoleSessionName="alice")
+    service.put_role(APP, make_trust_statement(make_user_arn("alice"), StringEquals=wanted))
+    service.assume_role(alice, APP, ExternalId="id-7", RoleSessionName="alice")
     for parameters in (
         {"ExternalId": "id-8", "RoleSessionName": "alice"},
         {"ExternalId": "id-7"},
         {"RoleSessionName": "alice"},
     ):
-        with refused("AccessDenied"):
-            service.take(alice, APP, **parameters)
-    service.role(APP, statement(user("alice"), Bool={"aws:MultiFactorAuthPresent": "true"}))
+        with expect_error_code("AccessDenied"):
+            service.assume_role(alice, APP, **parameters)
+    service.put_role(APP, make_trust_statement(make_user_arn("alice"), Bool={"aws:MultiFactorAuthPresent": "true"}))
     for parameters in ({}, {"SerialNumber": "GAHT12345678", "TokenCode": "123456"}):
-        with refused("AccessDenied"):
-            service.take(alice, APP, **parameters)
+        with expect_error_code("AccessDenied"):
+            service.assume_role(alice, APP, **parameters)
 
 
-def test_a_session_has_tags_only_if_the_trust_policy_lets_it(service):
+def test_a_session_has_tags_only_if_the_trust_policy_allows_them(service):
     """Otherwise whoever may take a role could have what belongs to another team."""
-    alice = service.keys[user("alice")]
+    alice = service.keys[make_user_arn("alice")]
     tag = {"Tags.member.1.Key": "team", "Tags.member.1.Value": "red"}
-    service.role(APP, statement(user("alice")), tags={"team": "blue"})
-    with refused("AccessDenied", "sts:TagSession"):
-        service.take(alice, APP, **tag)
+    service.put_role(APP, make_trust_statement(make_user_arn("alice")), tags={"team": "blue"})
+    with expect_error_code("AccessDenied", "sts:TagSession"):
+        service.assume_role(alice, APP, **tag)
     allowed = {"aws:RequestTag/team": ["red", "green"]}
-    service.role(APP, statement(user("alice")), statement(user("alice"), "sts:TagSession", StringEquals=allowed))
-    assert service.holder(service.take(alice, APP, **tag)).holder.context["aws:principaltag/team"] == "red"
-    with refused("AccessDenied", "sts:TagSession"):
-        service.take(alice, APP, **tag | {"Tags.member.1.Value": "black"})
+    service.put_role(
+        APP,
+        make_trust_statement(make_user_arn("alice")),
+        make_trust_statement(make_user_arn("alice"), "sts:TagSession", StringEquals=allowed),
+    )
+    assert (
+        service.identify_caller(service.assume_role(alice, APP, **tag)).holder.context["aws:principaltag/team"] == "red"
+    )
+    with expect_error_code("AccessDenied", "sts:TagSession"):
+        service.assume_role(alice, APP, **tag | {"Tags.member.1.Value": "black"})
     more = tag | {"Tags.member.2.Key": "Team", "Tags.member.2.Value": "green"}
     for parameters in (
         more,
         tag | {"TransitiveTagKeys.member.1": "cost"},
         {"Tags.member.1.Key": "aws:a", "Tags.member.1.Value": ""},
     ):
-        with refused("InvalidParameterValue"):
-            service.take(alice, APP, **parameters)
+        with expect_error_code("InvalidParameterValue"):
+            service.assume_role(alice, APP, **parameters)
 
 
-def test_transitive_tags_and_the_source_identity_go_on(service):
+def test_transitive_tags_and_the_source_identity_pass_along_a_role_chain(service):
     """No later session of the chain can change them, and each role must admit them."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement(user("alice")))
-    with refused("AccessDenied", "sts:SetSourceIdentity"):
-        service.take(alice, APP, SourceIdentity="alice")
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(APP, make_trust_statement(make_user_arn("alice")))
+    with expect_error_code("AccessDenied", "sts:SetSourceIdentity"):
+        service.assume_role(alice, APP, SourceIdentity="alice")
     all_of_it = ("sts:AssumeRole", "sts:TagSession", "sts:SetSourceIdentity")
-    service.role(APP, statement(user("alice"), *all_of_it))
+    service.put_role(APP, make_trust_statement(make_user_arn("alice"), *all_of_it))
     tags = {"Tags.member.1.Key": "team", "Tags.member.1.Value": "red", "TransitiveTagKeys.member.1": "team"}
     tags |= {"Tags.member.2.Key": "cost", "Tags.member.2.Value": "7"}
-    first = service.take(alice, APP, SourceIdentity="alice", **tags)
-    service.role(DEPLOY, statement(APP))
-    with refused("AccessDenied", "sts:TagSession"):
-        service.take(first, DEPLOY)
-    service.role(DEPLOY, statement(APP, *all_of_it))
-    context = service.holder(service.take(first, DEPLOY)).holder.context
+    first = service.assume_role(alice, APP, SourceIdentity="alice", **tags)
+    service.put_role(DEPLOY, make_trust_statement(APP))
+    with expect_error_code("AccessDenied", "sts:TagSession"):
+        service.assume_role(first, DEPLOY)
+    service.put_role(DEPLOY, make_trust_statement(APP, *all_of_it))
+    context = service.identify_caller(service.assume_role(first, DEPLOY)).holder.context
     assert {key: value for key, value in context.items() if "tag" in key} == {"aws:principaltag/team": "red"}
     assert context["aws:sourceidentity"] == "alice"
-    with refused("InvalidParameterValue", "conflicts"):
-        service.take(first, DEPLOY, **{"Tags.member.1.Key": "TEAM", "Tags.member.1.Value": "black"})
-    with refused("AccessDenied", "source identity"):
-        service.take(first, DEPLOY, SourceIdentity="bob")
+    with expect_error_code("InvalidParameterValue", "conflicts"):
+        service.assume_role(first, DEPLOY, **{"Tags.member.1.Key": "TEAM", "Tags.member.1.Value": "black"})
+    with expect_error_code("AccessDenied", "source identity"):
+        service.assume_role(first, DEPLOY, SourceIdentity="bob")
 
 
 def test_session_policies_limit_what_a_session_can_do(service):
     """Inline ones and managed ones of the role's account, as they are now."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement(user("alice")), policies=(TAKE,))
-    versions = tuple(PolicyVersion(number, TAKE.replace("sts:*", f"kms:{number}"), 0) for number in (1, 2))
-    managed = ManagedPolicy(READ, "ANPAREAD", versions, 2, 2)
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(APP, make_trust_statement(make_user_arn("alice")), policies=(ASSUME_ROLE_POLICY,))
+    versions = tuple(
+        PolicyVersion(number, ASSUME_ROLE_POLICY.replace("sts:*", f"kms:{number}"), 0) for number in (1, 2)
+    )
+    managed = ManagedPolicy(READ_POLICY_ARN, "ANPAREAD", versions, 2, 2)
     service.credentials.store(replace(service.credentials.current, policies=(managed,)))
-    inline = json.dumps(json.loads(TAKE), indent=1)
-    attached = service.holder(
-        service.take(alice, APP, Policy=inline, **{"PolicyArns.member.1.arn": READ})
+    inline = json.dumps(json.loads(ASSUME_ROLE_POLICY), indent=1)
+    attached = service.identify_caller(
+        service.assume_role(alice, APP, Policy=inline, **{"PolicyArns.member.1.arn": READ_POLICY_ARN})
     ).holder.attached
     assert [json.loads(one)["Statement"]["Action"] for one in attached.session_policies] == ["sts:*", "kms:2"]
-    assert attached.policies == (TAKE,)
-    with refused("MalformedPolicyDocument"):
-        service.take(alice, APP, Policy='{"Statement": {"Effect": "Allow"}}')
-    with refused("MalformedPolicyDocument", "does not exist in the role"):
-        service.take(alice, APP, **{"PolicyArns.member.1.arn": f"{READ}er"})
-    long = json.dumps({"Id": "x" * MAX_POLICIES_AND_TAGS_BYTES, "Statement": json.loads(TAKE)["Statement"]})
-    with refused("PackedPolicyTooLarge", r"consumes 10\d%"):
-        service.take(alice, APP, Policy=long)
+    assert attached.policies == (ASSUME_ROLE_POLICY,)
+    with expect_error_code("MalformedPolicyDocument"):
+        service.assume_role(alice, APP, Policy='{"Statement": {"Effect": "Allow"}}')
+    with expect_error_code("MalformedPolicyDocument", "does not exist in the role"):
+        service.assume_role(alice, APP, **{"PolicyArns.member.1.arn": f"{READ_POLICY_ARN}er"})
+    long = json.dumps(
+        {"Id": "x" * MAX_POLICIES_AND_TAGS_BYTES, "Statement": json.loads(ASSUME_ROLE_POLICY)["Statement"]}
+    )
+    with expect_error_code("PackedPolicyTooLarge", r"consumes 10\d%"):
+        service.assume_role(alice, APP, Policy=long)
 
 
 def test_sessions_last_as_long_as_role_and_chain_allow(service):
     """A chain goes on for 12 hours, in links of an hour."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement([user("alice"), f"{ACCOUNT}"]), longest=7_200, policies=(TAKE,))
-    assert service.holder(service.take(alice, APP)).expires == DEFAULT_TIME_MS + HOUR
-    assert service.holder(service.take(alice, APP, DurationSeconds=7_200)).expires == DEFAULT_TIME_MS + 2 * HOUR
-    with refused("ValidationError", "MaxSessionDuration"):
-        service.take(alice, APP, DurationSeconds=7_201)
-    link = service.take(alice, APP)
-    with refused("ValidationError", "role chaining"):
-        service.take(link, APP, DurationSeconds=7_200)
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(
+        APP, make_trust_statement([make_user_arn("alice"), f"{ACCOUNT}"]), longest=7_200, policies=(ASSUME_ROLE_POLICY,)
+    )
+    assert service.identify_caller(service.assume_role(alice, APP)).expires == DEFAULT_TIME_MS + ONE_HOUR_MS
+    assert (
+        service.identify_caller(service.assume_role(alice, APP, DurationSeconds=7_200)).expires
+        == DEFAULT_TIME_MS + 2 * ONE_HOUR_MS
+    )
+    with expect_error_code("ValidationError", "MaxSessionDuration"):
+        service.assume_role(alice, APP, DurationSeconds=7_201)
+    link = service.assume_role(alice, APP)
+    with expect_error_code("ValidationError", "role chaining"):
+        service.assume_role(link, APP, DurationSeconds=7_200)
     for half_hours in range(1, 24):
-        link = service.take(link, APP, DEFAULT_TIME_MS + half_hours * HOUR // 2)
-    assert service.holder(link).expires == DEFAULT_TIME_MS + 12 * HOUR
-    with refused("ExpiredToken", "Log in again"):
-        service.take(link, APP, DEFAULT_TIME_MS + 12 * HOUR - 899_000)
+        link = service.assume_role(link, APP, DEFAULT_TIME_MS + half_hours * ONE_HOUR_MS // 2)
+    assert service.identify_caller(link).expires == DEFAULT_TIME_MS + 12 * ONE_HOUR_MS
+    with expect_error_code("ExpiredToken", "Log in again"):
+        service.assume_role(link, APP, DEFAULT_TIME_MS + 12 * ONE_HOUR_MS - 899_000)
 
 
-def test_ending_the_sessions_of_a_user_ends_the_roles_that_she_took(service):
+def test_revoking_a_users_sessions_revokes_the_sessions_of_assumed_roles(service):
     """With an access key too: operators know her name, and not always the key."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement([user("alice"), user("bob"), ACCOUNT]), policies=(TAKE,))
-    taken, others = service.take(alice, APP), service.take(service.keys[user("bob")], APP)
-    chained = service.take(taken, APP)
-    ended = find_identity(service.credentials.identities, user("alice")).unique_id
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(
+        APP,
+        make_trust_statement([make_user_arn("alice"), make_user_arn("bob"), ACCOUNT]),
+        policies=(ASSUME_ROLE_POLICY,),
+    )
+    taken, others = service.assume_role(alice, APP), service.assume_role(service.keys[make_user_arn("bob")], APP)
+    chained = service.assume_role(taken, APP)
+    ended = find_identity(service.credentials.identities, make_user_arn("alice")).unique_id
     service.credentials.revoke_sessions(ended, DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS)
     left = [key for key in (taken, chained, others) if service.credentials.find(key[0], key[2].encode())]
     assert left == [others]
 
 
-def test_a_chain_gets_no_credentials_that_have_ended_already(service):
+def test_a_role_chain_gets_no_credentials_that_are_already_invalid(service):
     """It began before the sessions of the role were ended. The error says what helps."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement(user("alice")), policies=(TAKE,))
-    service.role(DEPLOY, statement(ACCOUNT))
-    taken = service.take(alice, APP)
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(APP, make_trust_statement(make_user_arn("alice")), policies=(ASSUME_ROLE_POLICY,))
+    service.put_role(DEPLOY, make_trust_statement(ACCOUNT))
+    taken = service.assume_role(alice, APP)
     service.credentials.revoke_sessions(
         find_identity(service.credentials.identities, DEPLOY).unique_id, DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS
     )
-    with refused("ExpiredToken", "Log in again"):
-        service.take(taken, DEPLOY, DEFAULT_TIME_MS + 1000)
-    assert service.holder(
-        service.take(service.take(alice, APP, DEFAULT_TIME_MS + 1000), DEPLOY, DEFAULT_TIME_MS + 1000)
+    with expect_error_code("ExpiredToken", "Log in again"):
+        service.assume_role(taken, DEPLOY, DEFAULT_TIME_MS + 1000)
+    assert service.identify_caller(
+        service.assume_role(service.assume_role(alice, APP, DEFAULT_TIME_MS + 1000), DEPLOY, DEFAULT_TIME_MS + 1000)
     )
 
 
-def test_whoever_loses_his_access_key_loses_what_he_obtained_by_it(service):
+def test_removing_an_access_key_revokes_the_sessions_obtained_with_it(service):
     """Sessions of sessions too."""
-    alice = service.keys[user("alice")]
-    service.role(APP, statement(user("alice")), policies=(TAKE,))
-    service.role(DEPLOY, statement(ACCOUNT))
-    chained = service.take(service.take(alice, APP), DEPLOY)
-    assert service.holder(chained)
+    alice = service.keys[make_user_arn("alice")]
+    service.put_role(APP, make_trust_statement(make_user_arn("alice")), policies=(ASSUME_ROLE_POLICY,))
+    service.put_role(DEPLOY, make_trust_statement(ACCOUNT))
+    chained = service.assume_role(service.assume_role(alice, APP), DEPLOY)
+    assert service.identify_caller(chained)
     service.credentials.replace_identities(remove_access_key(service.credentials.identities, alice[0]))
     assert service.credentials.find(chained[0], chained[2].encode()) is None

@@ -28,8 +28,8 @@ REGION = Region("eu-central-1")
 FRONT_END = OperatorId(b"front end number")
 PROOF_KEY = bytes(range(32))
 BODY = b'{"KeyId": "alias/one"}'
-OWN = Credentials("AKIAOWNOWNOWNOWNOWNO", "known-to-its-owner-alone")
-PUBLIC = derive_public_key(OWN.access_key, OWN.secret_key.encode())
+ASYMMETRIC_CREDENTIALS = Credentials("AKIAOWNOWNOWNOWNOWNO", "known-to-its-owner-alone")
+PUBLIC_KEY = derive_public_key(ASYMMETRIC_CREDENTIALS.access_key, ASYMMETRIC_CREDENTIALS.secret_key.encode())
 
 
 @pytest.fixture(scope="module")
@@ -37,12 +37,12 @@ def credentials() -> CredentialStore:
     """A register with a root user, who has an ordinary and an asymmetric access key."""
     found = CredentialStore(MemoryDisk(SeededRandomness(7, "authentication")), SystemRandomness())
     found.create_root(ACCOUNT)
-    key = AccessKey(OWN.access_key, b"")
-    found.replace_identities(add_access_key(found.identities, root_arn(ACCOUNT), key, public=PUBLIC))
+    key = AccessKey(ASYMMETRIC_CREDENTIALS.access_key, b"")
+    found.replace_identities(add_access_key(found.identities, root_arn(ACCOUNT), key, public=PUBLIC_KEY))
     return found
 
 
-def signed(
+def make_signed_request(
     owner: Credentials,
     version: type[botocore.auth.BaseSigner] = CrtSigV4AsymAuth,
     region: str = REGION,
@@ -60,7 +60,7 @@ def signed(
     return AuthenticationRequest(b"", names, values, digest, "192.0.2.7", secure=True), int(moment.timestamp() * 1000)
 
 
-def judged(
+def authenticate_request(
     credentials: CredentialStore, request: AuthenticationRequest, now: int
 ) -> AuthenticationSuccess | RequestDenial:
     """Return the verdict on a request."""
@@ -74,12 +74,16 @@ def judged(
 
 def test_a_module_verifies_what_the_client_signed(credentials: CredentialStore) -> None:
     """By the public key, over the body that it executes. Another body needs another signature, whatever is proven."""
-    request, now = signed(OWN)
-    verdict = judged(credentials, request, now)
+    request, now = make_signed_request(ASYMMETRIC_CREDENTIALS)
+    verdict = authenticate_request(credentials, request, now)
     assert isinstance(verdict, AuthenticationSuccess)
     claims = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
     assert claims.signed is not None
-    assert (claims.signed.signer, claims.signed.action, claims.signed.region) == (sha256(PUBLIC), "DescribeKey", REGION)
+    assert (claims.signed.signer, claims.signed.action, claims.signed.region) == (
+        sha256(PUBLIC_KEY),
+        "DescribeKey",
+        REGION,
+    )
     with pytest.raises(WrongBody):
         verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
     other = sha256(BODY + b" ")
@@ -89,8 +93,8 @@ def test_a_module_verifies_what_the_client_signed(credentials: CredentialStore) 
 
 
 def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> None:
-    request, now = signed(OWN, target="")
-    verdict = judged(credentials, request, now)
+    request, now = make_signed_request(ASYMMETRIC_CREDENTIALS, target="")
+    verdict = authenticate_request(credentials, request, now)
     assert isinstance(verdict, AuthenticationSuccess)
     assert verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now).signed is None
 
@@ -98,28 +102,31 @@ def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> Non
 @pytest.mark.parametrize("region", ["*", f"{REGION},us-east-1", "us-east-1", "eu-*"])
 def test_a_signature_is_for_one_region(credentials: CredentialStore, region: str) -> None:
     """Whoever receives it could use it in others."""
-    verdict = judged(credentials, *signed(OWN, region=region))
+    verdict = authenticate_request(credentials, *make_signed_request(ASYMMETRIC_CREDENTIALS, region=region))
     assert isinstance(verdict, RequestDenial)
     assert "AWS_SIGV4A_SIGNING_REGION_SET" in str(verdict.message)
 
 
 def test_an_altered_request_is_not_authentic(credentials: CredentialStore) -> None:
-    request, now = signed(OWN)
+    request, now = make_signed_request(ASYMMETRIC_CREDENTIALS)
     values = tuple([value.replace(b"DescribeKey", b"DisableKey") for value in request.values])
     for altered in (replace(request, values=values), replace(request, body_digest=bytes(32))):
-        verdict = judged(credentials, altered, now)
+        verdict = authenticate_request(credentials, altered, now)
         assert isinstance(verdict, RequestDenial)
         assert verdict.code == "InvalidSignatureException"
 
 
 def test_an_asymmetric_key_has_no_shared_secret(credentials: CredentialStore) -> None:
     """Everybody could sign with the empty one that the register has, for AWS KMS and for objects."""
-    for secret in ("", OWN.secret_key):
-        verdict = judged(credentials, *signed(Credentials(OWN.access_key, secret), botocore.auth.SigV4Auth))
+    for secret in ("", ASYMMETRIC_CREDENTIALS.secret_key):
+        verdict = authenticate_request(
+            credentials,
+            *make_signed_request(Credentials(ASYMMETRIC_CREDENTIALS.access_key, secret), botocore.auth.SigV4Auth),
+        )
         assert verdict == RequestDenial(
             "InvalidSignatureException", "This access key signs with AWS Signature Version 4A, not 4."
         )
-    found = credentials.find(OWN.access_key, None)
+    found = credentials.find(ASYMMETRIC_CREDENTIALS.access_key, None)
     assert found is not None
     with pytest.raises(ServiceError, match="4A, not 4"):
         SignatureVerifier(credentials).derive_signing_key(found, None, b"")  # type: ignore[arg-type]  # refused before
@@ -128,7 +135,9 @@ def test_an_asymmetric_key_has_no_shared_secret(credentials: CredentialStore) ->
 def test_an_ordinary_key_has_no_public_key(credentials: CredentialStore) -> None:
     """The service could derive one, but modules would learn nothing from a signature that the service can make."""
     ordinary = credentials.identities[0].keys[0]
-    verdict = judged(credentials, *signed(Credentials(ordinary.id, ordinary.secret.decode())))
+    verdict = authenticate_request(
+        credentials, *make_signed_request(Credentials(ordinary.id, ordinary.secret.decode()))
+    )
     assert verdict == RequestDenial(
         "InvalidSignatureException", "This access key signs with AWS Signature Version 4, not 4A."
     )

@@ -43,19 +43,19 @@ PROOF_KEY = bytes(range(32))
 BODY = b'{"KeyId": "alias/one"}'
 
 
-def disk_of() -> MemoryDisk:
+def make_disk() -> MemoryDisk:
     """Return an empty disk."""
     return MemoryDisk(SeededRandomness(7, "authentication"))
 
 
-def authenticator_of(disk: MemoryDisk | None = None) -> tuple[Authenticator, Credentials]:
+def make_authenticator(disk: MemoryDisk | None = None) -> tuple[Authenticator, Credentials]:
     """Return an authenticator that knows one root user, and that user's credentials."""
-    store = CredentialStore(disk or disk_of(), SystemRandomness())
+    store = CredentialStore(disk or make_disk(), SystemRandomness())
     access_key_id, secret = store.create_root(ACCOUNT)
     return Authenticator(store, frozenset({REGION}), SystemRandomness()), Credentials(access_key_id, secret)
 
 
-def signed(
+def make_signed_request(
     credentials: Credentials, target: str | None = "TrentService.DescribeKey"
 ) -> tuple[AuthenticationRequest, int]:
     """Return a signed request and its time in milliseconds; it is for AWS STS without a target."""
@@ -74,20 +74,20 @@ def signed(
     )
 
 
-def vouchers() -> dict[str, AuthenticationProofKey]:
+def make_proof_keys() -> dict[str, AuthenticationProofKey]:
     """Return the voucher of one region, with a known proof key."""
     return {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 3)}
 
 
-def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
+def test_the_front_end_controls_only_some_condition_keys() -> None:
     """Those for which nothing but the word of a front end stands, as the list says that the threat model shows."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
     values = tuple(b"another/1" if value == b"newcomer/1" else value for value in request.values)
     lies = replace(request, source="203.0.113.9", secure=False, values=values)
     told, lied = (
         read_unverified_claims(verdict.proof).context
-        for verdict in (authenticator.authenticate(one, FRONT_END, vouchers(), now) for one in (request, lies))
+        for verdict in (authenticator.authenticate(one, FRONT_END, make_proof_keys(), now) for one in (request, lies))
         if isinstance(verdict, AuthenticationSuccess)
     )
     assert {key for key in told | lied if told.get(key) != lied.get(key)} == CONNECTION_CONDITION_KEYS
@@ -95,9 +95,9 @@ def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
 
 def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
     """The proof says who asked for what, for which body and front end, and verifies under the proof key alone."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
-    verdict = authenticator.authenticate(request, FRONT_END, vouchers(), now)
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
+    verdict = authenticator.authenticate(request, FRONT_END, make_proof_keys(), now)
     assert isinstance(verdict, AuthenticationSuccess)
     assert (verdict.account, verdict.region) == (ACCOUNT, REGION)
 
@@ -119,13 +119,13 @@ def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
         verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
 
 
-def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
+def test_a_cross_region_request_gets_a_proof_for_the_other_region_too() -> None:
     """By that region's voucher, with both regions in the claims; while it has none nobody is denied for good."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials, "TrentService.ReplicateKey")
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials, "TrentService.ReplicateKey")
     request = replace(request, other_region="us-west-2")
-    assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == MODULES_UNREACHABLE_ERROR
-    both = vouchers() | {
+    assert authenticator.authenticate(request, FRONT_END, make_proof_keys(), now) == MODULES_UNREACHABLE_ERROR
+    both = make_proof_keys() | {
         "us-west-2": AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"the token of that region", 4)
     }
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
@@ -135,25 +135,25 @@ def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
     assert (claims.region, claims.other_region) == (REGION, "us-west-2")
 
 
-def test_a_proof_says_who_exists_of_those_that_a_request_names() -> None:
+def test_a_proof_lists_which_named_principals_exist() -> None:
     """It lists nobody else, and the next request with the same context, which names nobody, has an empty list."""
-    store = store_of()
+    store = make_store()
     key = store.generate_access_key("AKIA")
     store.replace_identities(add_access_key(store.identities, ALICE, key))
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
-    request, now = signed(Credentials(key.id, key.secret.decode()))
+    request, now = make_signed_request(Credentials(key.id, key.secret.decode()))
     naming = replace(request, named_principals=(ACCOUNT, APP, f"{APP}le"))
-    claims = claims_of(authenticator.authenticate(naming, FRONT_END, vouchers(), now))
+    claims = get_claims(authenticator.authenticate(naming, FRONT_END, make_proof_keys(), now))
     assert claims.existing_principals == {ACCOUNT: ACCOUNT, APP: "AROAAPPAPPAPPAPP"}
-    after = claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now))
+    after = get_claims(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now))
     assert after == replace(claims, existing_principals={}, id=after.id)
 
 
-def test_each_proof_tells_of_its_own_request() -> None:
+def test_each_proof_has_the_context_of_its_own_request() -> None:
     """Cached claims are used only for requests with the same context."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
-    other, _ = signed(credentials, "TrentService.ListAliases")
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
+    other, _ = make_signed_request(credentials, "TrentService.ListAliases")
     signed_contexts: dict[str, tuple[AuthenticationRequest, OperatorId]] = {
         "the same": (request, FRONT_END),
         "another target": (other, FRONT_END),
@@ -164,7 +164,7 @@ def test_each_proof_tells_of_its_own_request() -> None:
     }
     told = {}
     for name, (one, audience) in signed_contexts.items():
-        first, again = (claims_of(authenticator.authenticate(one, audience, vouchers(), now)) for _ in range(2))
+        first, again = (get_claims(authenticator.authenticate(one, audience, make_proof_keys(), now)) for _ in range(2))
         assert first.id != again.id
         assert replace(first, id=again.id) == again
         told[name] = first
@@ -177,59 +177,71 @@ def test_each_proof_tells_of_its_own_request() -> None:
 
 def test_no_two_proofs_have_the_same_id() -> None:
     """Keys are named after them."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
-    ids = {claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)).id for _ in range(600)}
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
+    ids = {get_claims(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now)).id for _ in range(600)}
     assert len(ids) == 600
 
 
-def code_of(verdict: AuthenticationSuccess | RequestDenial) -> str:
+def get_error_code(verdict: AuthenticationSuccess | RequestDenial) -> str:
     """Return the error's name of a denial."""
     assert isinstance(verdict, RequestDenial)
     return verdict.code
 
 
-def test_who_is_unknown_or_signs_with_another_secret_is_denied() -> None:
+def test_an_unknown_access_key_or_a_wrong_secret_is_denied() -> None:
     """An unknown access key and a wrong secret have the service's two different errors."""
-    authenticator, credentials = authenticator_of()
-    stranger, now = signed(Credentials("AKIASTRANGERSTRANGER", "x" * 40))
-    assert code_of(authenticator.authenticate(stranger, FRONT_END, vouchers(), now)) == "UnrecognizedClientException"
-    forger, now = signed(Credentials(credentials.access_key, "x" * 40))
-    assert code_of(authenticator.authenticate(forger, FRONT_END, vouchers(), now)) == "InvalidSignatureException"
+    authenticator, credentials = make_authenticator()
+    stranger, now = make_signed_request(Credentials("AKIASTRANGERSTRANGER", "x" * 40))
+    assert (
+        get_error_code(authenticator.authenticate(stranger, FRONT_END, make_proof_keys(), now))
+        == "UnrecognizedClientException"
+    )
+    forger, now = make_signed_request(Credentials(credentials.access_key, "x" * 40))
+    assert (
+        get_error_code(authenticator.authenticate(forger, FRONT_END, make_proof_keys(), now))
+        == "InvalidSignatureException"
+    )
 
 
-def test_a_target_of_another_service_is_no_operation() -> None:
+def test_a_target_of_another_service_is_an_unknown_operation() -> None:
     """A signed target without this service's prefix is an unknown operation."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials, "DynamoDB.ListTables")
-    assert code_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)) == "UnknownOperationException"
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials, "DynamoDB.ListTables")
+    assert (
+        get_error_code(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now))
+        == "UnknownOperationException"
+    )
 
 
 def test_a_proof_of_a_request_to_sts_names_no_operation() -> None:
     """It identifies the caller. The same credentials work for both services."""
-    authenticator, credentials = authenticator_of()
+    authenticator, credentials = make_authenticator()
     actions = []
     for target in (None, "TrentService.DescribeKey", None):
-        request, now = signed(credentials, target)
-        claims = claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now))
+        request, now = make_signed_request(credentials, target)
+        claims = get_claims(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now))
         assert claims.principal == f"arn:aws:iam::{ACCOUNT}:root"
         actions.append(claims.action)
     assert actions == ["sts", "DescribeKey", "sts"]
 
 
-def test_a_long_term_credential_takes_no_session_token() -> None:
+def test_a_long_term_credential_with_a_session_token_is_rejected() -> None:
     """A session token beside a long-term access key is refused as the service refuses it."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(Credentials(credentials.access_key, credentials.secret_key, "a token"))
-    assert code_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)) == "UnrecognizedClientException"
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(Credentials(credentials.access_key, credentials.secret_key, "a token"))
+    assert (
+        get_error_code(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now))
+        == "UnrecognizedClientException"
+    )
 
 
-def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() -> None:
+def test_a_proof_uses_the_proof_key_of_the_signing_region() -> None:
     """A voucher of another region is never used; without one of its own, a region is unavailable."""
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
     other = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"of another region", 0)
-    verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **vouchers()}, now)
+    verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **make_proof_keys()}, now)
     assert isinstance(verdict, AuthenticationSuccess)
     assert verdict.voucher == 3
     verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
@@ -241,12 +253,12 @@ def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() ->
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/staff/alice"
 APP = f"arn:aws:iam::{ACCOUNT}:role/app"
 POLICY = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
-HOUR = 3_600_000
+HOUR_MS = 3_600_000
 
 
-def store_of(disk: MemoryDisk | None = None) -> CredentialStore:
+def make_store(disk: MemoryDisk | None = None) -> CredentialStore:
     """Return a store that knows the root user, a user and a role."""
-    store = CredentialStore(disk or disk_of(), SystemRandomness())
+    store = CredentialStore(disk or make_disk(), SystemRandomness())
     store.create_root(ACCOUNT)
     for identity in (
         Identity(ALICE, "AIDAALICEALICEALICE", (POLICY,), POLICY, {"Team": "red"}),
@@ -256,40 +268,40 @@ def store_of(disk: MemoryDisk | None = None) -> CredentialStore:
     return store
 
 
-def second() -> int:
+def get_signing_time_ms() -> int:
     """Return the second that requests are signed in from now on, in milliseconds."""
     return HostClock().now() // 1000 * 1000
 
 
-def session_of(store: CredentialStore, arn: str, issued: int, **members: Any) -> Credentials:
+def make_session_credentials(store: CredentialStore, arn: str, issued: int, **members: Any) -> Credentials:
     """Return the credentials of an hour's session."""
     unique_id = find_identity(store.identities, arn).unique_id
-    fields = {"key": store.generate_access_key("ASIA"), "issued": issued, "expires": issued + HOUR, **members}
+    fields = {"key": store.generate_access_key("ASIA"), "issued": issued, "expires": issued + HOUR_MS, **members}
     session = StsSession(arn=arn, unique_id=unique_id, **fields)
     return Credentials(session.key.id, session.key.secret.decode(), store.create_session_token(session))
 
 
-def verdict_on(
+def authenticate_with(
     store: CredentialStore, credentials: Credentials, late: int = 0
 ) -> AuthenticationSuccess | RequestDenial:
     """Return what becomes of a request that is signed with them, and judged so many milliseconds later."""
-    request, now = signed(credentials)
+    request, now = make_signed_request(credentials)
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
-    return authenticator.authenticate(request, FRONT_END, vouchers(), now + late)
+    return authenticator.authenticate(request, FRONT_END, make_proof_keys(), now + late)
 
 
-def claims_of(verdict: AuthenticationSuccess | RequestDenial) -> Claims:
+def get_claims(verdict: AuthenticationSuccess | RequestDenial) -> Claims:
     """Return what an authentic request's proof says."""
     assert isinstance(verdict, AuthenticationSuccess), verdict
     return read_unverified_claims(verdict.proof)
 
 
-def test_a_proof_says_what_a_user_has() -> None:
+def test_a_proof_contains_the_users_names_policies_and_tags() -> None:
     """Names, policies and tags, for the module to judge by; a long-term key says nothing of a second factor."""
-    store = store_of()
+    store = make_store()
     key = store.generate_access_key("AKIA")
     store.replace_identities(add_access_key(store.identities, ALICE, key))
-    claims = claims_of(verdict_on(store, Credentials(key.id, key.secret.decode())))
+    claims = get_claims(authenticate_with(store, Credentials(key.id, key.secret.decode())))
     assert (claims.principal, claims.account) == (ALICE, ACCOUNT)
     assert claims.attached == IdentityPolicyClaims("AIDAALICEALICEALICE", "", (POLICY,), POLICY, ())
     assert {name: value for name, value in claims.context.items() if "principal" in name or "user" in name} == {
@@ -300,51 +312,51 @@ def test_a_proof_says_what_a_user_has() -> None:
     assert not any("multifactor" in name for name in claims.context)
 
 
-def test_a_proof_says_what_a_user_has_now() -> None:
+def test_a_proof_reflects_changes_to_the_user() -> None:
     """Also if earlier claims are cached."""
-    store = store_of()
+    store = make_store()
     key = store.generate_access_key("AKIA")
     store.replace_identities(add_access_key(store.identities, ALICE, key))
     credentials = Credentials(key.id, key.secret.decode())
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
-    request, now = signed(credentials)
+    request, now = make_signed_request(credentials)
     for policies in ((POLICY,), (), (POLICY, POLICY)):
         store.replace_identities(
             put_identity(store.identities, replace(find_identity(store.identities, ALICE), policies=policies))
         )
-        attached = claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)).attached
+        attached = get_claims(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now)).attached
         assert attached is not None
         assert attached.policies == policies
 
 
-def test_a_proof_says_what_limits_the_account_now() -> None:
+def test_a_proof_contains_the_current_account_policies() -> None:
     """Of its root user, of a user and of a session, whose credentials are the same before and after."""
-    store, now = store_of(), second()
+    store, now = make_store(), get_signing_time_ms()
     root, user = store.generate_access_key("AKIA"), store.generate_access_key("AKIA")
     store.replace_identities(
         add_access_key(add_access_key(store.identities, ALICE, user), f"arn:aws:iam::{ACCOUNT}:root", root)
     )
     long_term = [Credentials(key.id, key.secret.decode()) for key in (root, user)]
-    everybody = [*long_term, session_of(store, APP, now, name="web")]
+    everybody = [*long_term, make_session_credentials(store, APP, now, name="web")]
     for policies in ((), (POLICY,), ()):
         store.replace_identities(
             put_identity(store.identities, Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT, policies))
         )
         for credentials in everybody:
-            assert claims_of(verdict_on(store, credentials)).account_policies == policies
+            assert get_claims(authenticate_with(store, credentials)).account_policies == policies
 
 
-def test_a_proof_says_the_default_key_if_the_operation_uses_it() -> None:
+def test_a_proof_names_the_default_key_if_the_operation_uses_it() -> None:
     """The user's own, or else the account's. Modules of version 0.1 refuse proofs with either."""
-    store = store_of()
+    store = make_store()
     key = store.generate_access_key("AKIA")
     store.replace_identities(add_access_key(store.identities, ALICE, key))
     credentials = Credentials(key.id, key.secret.decode())
 
     def stated(target: str) -> str:
-        request, now = signed(credentials, target)
+        request, now = make_signed_request(credentials, target)
         authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
-        return claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)).default_key
+        return get_claims(authenticator.authenticate(request, FRONT_END, make_proof_keys(), now)).default_key
 
     assert stated("Keystead.Encrypt") == ""
     store.replace_identities(put_identity(store.identities, replace(store.identities[0], default_key="alias/all")))
@@ -354,11 +366,11 @@ def test_a_proof_says_the_default_key_if_the_operation_uses_it() -> None:
     assert (stated("TrentService.Encrypt"), stated("Keystead.ShredKey")) == ("", "")
 
 
-def test_a_proof_says_which_role_a_session_is_of() -> None:
+def test_a_proof_names_the_role_of_a_session() -> None:
     """Session tags override those of the role; session policies are listed separately."""
-    store, now = store_of(), second()
-    session = session_of(store, APP, now, name="web", policies=(POLICY,), tags={"Team": "green"})
-    claims = claims_of(verdict_on(store, session))
+    store, now = make_store(), get_signing_time_ms()
+    session = make_session_credentials(store, APP, now, name="web", policies=(POLICY,), tags={"Team": "green"})
+    claims = get_claims(authenticate_with(store, session))
     assert claims.principal == f"arn:aws:sts::{ACCOUNT}:assumed-role/app/web"
     assert claims.attached == IdentityPolicyClaims("AROAAPPAPPAPPAPP", APP, (POLICY,), "", (POLICY,))
     assert claims.context["aws:userid"] == "AROAAPPAPPAPPAPP:web"
@@ -368,26 +380,28 @@ def test_a_proof_says_which_role_a_session_is_of() -> None:
     assert "aws:multifactorauthage" not in claims.context
 
 
-def test_a_second_factor_ages() -> None:
+def test_the_mfa_age_counts_from_the_start_of_the_session() -> None:
     """By the clock of the service, from the moment on in which the session was opened."""
-    store, now = store_of(), second()
-    claims = claims_of(verdict_on(store, session_of(store, ALICE, now - 100_000, second_factor=True)))
+    store, now = make_store(), get_signing_time_ms()
+    claims = get_claims(
+        authenticate_with(store, make_session_credentials(store, ALICE, now - 100_000, second_factor=True))
+    )
     assert claims.context["aws:multifactorauthpresent"] == "true"
     assert 100 <= int(claims.context["aws:multifactorauthage"]) < 200
 
 
-def test_a_temporary_credential_needs_its_token_and_its_time() -> None:
+def test_a_temporary_credential_needs_its_token_and_expires() -> None:
     """A temporary access key works with its own session token until its expiry, as long as there is whose it is."""
-    store, now = store_of(), second()
-    session, other = (session_of(store, ALICE, now) for _ in range(2))
-    claims_of(verdict_on(store, session))
+    store, now = make_store(), get_signing_time_ms()
+    session, other = (make_session_credentials(store, ALICE, now) for _ in range(2))
+    get_claims(authenticate_with(store, session))
     of_another_version = b64encode(b"\x02" + b64decode(str(session.token))[1:]).decode()
     for token in (None, "a token", other.token, f"{session.token}=", of_another_version):
         wrong = Credentials(session.access_key, session.secret_key, token)
-        assert code_of(verdict_on(store, wrong)) == "UnrecognizedClientException"
-    ended = session_of(store, ALICE, now - HOUR)
-    assert code_of(verdict_on(store, ended)) == "ExpiredTokenException"
+        assert get_error_code(authenticate_with(store, wrong)) == "UnrecognizedClientException"
+    ended = make_session_credentials(store, ALICE, now - HOUR_MS)
+    assert get_error_code(authenticate_with(store, ended)) == "ExpiredTokenException"
     store.replace_identities(remove_identity(store.identities, ALICE))
-    assert code_of(verdict_on(store, session)) == "UnrecognizedClientException"
+    assert get_error_code(authenticate_with(store, session)) == "UnrecognizedClientException"
     store.replace_identities(put_identity(store.identities, Identity(ALICE, "AIDAANOTHERALICE")))
-    assert code_of(verdict_on(store, session)) == "UnrecognizedClientException"
+    assert get_error_code(authenticate_with(store, session)) == "UnrecognizedClientException"

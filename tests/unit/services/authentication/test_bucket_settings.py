@@ -10,8 +10,13 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, unseal
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service
 
-LISTING = {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::bucket"}
-FOR_STRANGER = LISTING | {"Principal": {"AWS": STRANGER}}
+PUBLIC_LIST_STATEMENT = {
+    "Effect": "Allow",
+    "Principal": "*",
+    "Action": "s3:ListBucket",
+    "Resource": "arn:aws:s3:::bucket",
+}
+STRANGER_LIST_STATEMENT = PUBLIC_LIST_STATEMENT | {"Principal": {"AWS": STRANGER}}
 
 
 @pytest.fixture
@@ -34,7 +39,7 @@ def format_encryption(**by_default):
 
 
 def change(service, method, setting, body=b""):
-    service.record = service.permitted(method, f"/bucket?{setting}=", body=body).record
+    service.record = service.expect_allowed(method, f"/bucket?{setting}=", body=body).record
 
 
 @pytest.mark.parametrize(
@@ -60,21 +65,30 @@ def change(service, method, setting, body=b""):
 )
 def test_block_public_policy_rejects_policies_that_admit_unnamed_accounts(service, condition, is_public):
     change(service, "PUT", "publicAccessBlock", format_block(BlockPublicPolicy="true"))
-    policy = format_policy(FOR_STRANGER, LISTING | {"Effect": "Deny"}, LISTING | {"Condition": condition})
+    policy = format_policy(
+        STRANGER_LIST_STATEMENT,
+        PUBLIC_LIST_STATEMENT | {"Effect": "Deny"},
+        PUBLIC_LIST_STATEMENT | {"Condition": condition},
+    )
     verdict = service.ask("PUT", "/bucket?policy=", body=policy)
     assert getattr(verdict, "message", "").startswith("Statement 3 allows every principal") is is_public
     assert bool(getattr(verdict, "record", b"")) is not is_public
 
 
 def test_restrict_public_buckets_keeps_other_accounts_out_while_the_policy_is_public(service):
-    everyone_else = {name: value for name, value in LISTING.items() if name != "Principal"}
-    change(service, "PUT", "policy", format_policy(FOR_STRANGER, everyone_else | {"NotPrincipal": {"AWS": STRANGER}}))
-    service.permitted("GET", "/bucket", STRANGER)
+    everyone_else = {name: value for name, value in PUBLIC_LIST_STATEMENT.items() if name != "Principal"}
+    change(
+        service,
+        "PUT",
+        "policy",
+        format_policy(STRANGER_LIST_STATEMENT, everyone_else | {"NotPrincipal": {"AWS": STRANGER}}),
+    )
+    service.expect_allowed("GET", "/bucket", STRANGER)
     change(service, "PUT", "publicAccessBlock", format_block(RestrictPublicBuckets="true"))
-    assert service.refused("GET", "/bucket", STRANGER) == "AccessDenied"
-    service.permitted("GET", "/bucket", service.user("colleague"))
-    change(service, "PUT", "policy", format_policy(FOR_STRANGER))
-    service.permitted("GET", "/bucket", STRANGER)
+    assert service.expect_denied("GET", "/bucket", STRANGER) == "AccessDenied"
+    service.expect_allowed("GET", "/bucket", service.user("colleague"))
+    change(service, "PUT", "policy", format_policy(STRANGER_LIST_STATEMENT))
+    service.expect_allowed("GET", "/bucket", STRANGER)
 
 
 @pytest.mark.parametrize(
@@ -90,8 +104,8 @@ def test_restrict_public_buckets_keeps_other_accounts_out_while_the_policy_is_pu
         ("encryption", b"<ServerSideEncryptionConfiguration/>", "MalformedXML"),
     ],
 )
-def test_invalid_and_untrue_settings_are_rejected(service, setting, body, code):
-    assert service.refused("PUT", f"/bucket?{setting}=", body=body) == code
+def test_invalid_and_unsupported_settings_are_rejected(service, setting, body, code):
+    assert service.expect_denied("PUT", f"/bucket?{setting}=", body=body) == code
 
 
 @pytest.mark.parametrize(
@@ -105,8 +119,8 @@ def test_invalid_and_untrue_settings_are_rejected(service, setting, body, code):
     ],
 )
 def test_an_error_in_a_bucket_policy_names_the_statement_and_the_value(service, elements, problem):
-    statement = {name: value for name, value in (LISTING | elements).items() if value is not None}
-    verdict = service.ask("PUT", "/bucket?policy=", body=format_policy(LISTING, statement))
+    statement = {name: value for name, value in (PUBLIC_LIST_STATEMENT | elements).items() if value is not None}
+    verdict = service.ask("PUT", "/bucket?policy=", body=format_policy(PUBLIC_LIST_STATEMENT, statement))
     assert (verdict.code, verdict.message[:13]) == ("MalformedPolicy", "Statement 2: ")
     assert problem in verdict.message
 
@@ -114,10 +128,10 @@ def test_an_error_in_a_bucket_policy_names_the_statement_and_the_value(service, 
 def test_before_the_upgrade_is_finished_records_keep_the_released_format(service):
     service.level = 3
     assert (
-        service.refused("PUT", "/bucket?publicAccessBlock=", body=format_block(BlockPublicAcls="true"))
+        service.expect_denied("PUT", "/bucket?publicAccessBlock=", body=format_block(BlockPublicAcls="true"))
         == "InvalidRequest"
     )
-    assert service.refused("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
+    assert service.expect_denied("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
     change(service, "PUT", "encryption", format_encryption(SSEAlgorithm="aws:kms", KMSMasterKeyID="alias/mine"))
     key, sealed = service.credentials.contents_without_identities.bucket_keys[0].secret, service.record[1:]
     fields = msgspec.msgpack.decode(

@@ -17,14 +17,14 @@ from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededR
 ACCOUNT = AccountId("123456789012")
 
 
-def disk_of() -> MemoryDisk:
+def make_disk() -> MemoryDisk:
     """Return an empty disk."""
     return MemoryDisk(SeededRandomness(7, "authentication"))
 
 
 def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
     """A new store on the same disk knows the access key; the secret is nowhere on the disk in clear."""
-    disk = disk_of()
+    disk = make_disk()
     store = CredentialStore(disk, SystemRandomness())
     access_key_id, secret = store.create_root(ACCOUNT)
     again = CredentialStore(disk, SystemRandomness())
@@ -59,16 +59,16 @@ def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
 )
 def test_altered_credentials_stop_the_service(name: str, content: bytes, error: type[Exception]) -> None:
     """A store that was altered is refused at the start instead of starting with fewer users."""
-    disk = disk_of()
+    disk = make_disk()
     CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     disk.write(name, content)
     with pytest.raises(error):
         CredentialStore(disk, SystemRandomness())
 
 
-def test_a_lost_sealing_key_is_not_made_again() -> None:
+def test_a_lost_sealing_key_is_not_regenerated() -> None:
     """With the credentials there and their key gone, a new key would hide the loss: the start is refused."""
-    disk = disk_of()
+    disk = make_disk()
     CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     disk.remove("credentials.key")
     with pytest.raises(SealError):
@@ -76,9 +76,9 @@ def test_a_lost_sealing_key_is_not_made_again() -> None:
     assert disk.read("credentials.key") is None
 
 
-def test_what_another_process_registers_is_known_at_once() -> None:
+def test_changes_by_another_process_are_visible_at_once() -> None:
     """New principals are found by reloading the register, removed ones disappear with the next refresh."""
-    disk = disk_of()
+    disk = make_disk()
     service, command = (CredentialStore(disk, SystemRandomness()) for _ in range(2))
     first, _ = command.create_root(ACCOUNT)
     assert service.find(first, None) is not None
@@ -88,7 +88,7 @@ def test_what_another_process_registers_is_known_at_once() -> None:
     assert service.find(first, None) is None
 
 
-def test_whom_another_process_registers_can_be_named_at_once() -> None:
+def test_a_principal_added_by_another_process_can_be_named_at_once() -> None:
     """The register is looked at once for all who are unknown, however many a policy names."""
     disk = CountingDisk(SeededRandomness(7, "authentication"))
     service, command = (CredentialStore(disk, SystemRandomness()) for _ in range(2))
@@ -102,9 +102,9 @@ def test_whom_another_process_registers_can_be_named_at_once() -> None:
     assert disk.reads == before + 1
 
 
-def test_a_register_that_was_altered_changes_nothing() -> None:
+def test_an_altered_identity_store_changes_nothing() -> None:
     """The loaded credentials stay in use, and ``refresh`` raises."""
-    disk = disk_of()
+    disk = make_disk()
     service = CredentialStore(disk, SystemRandomness())
     first, _ = service.create_root(ACCOUNT)
     disk.write("credentials.sealed", b"\x01" + bytes(80))
@@ -117,7 +117,7 @@ def test_a_register_that_was_altered_changes_nothing() -> None:
 
 def test_an_inactive_access_key_authenticates_nobody() -> None:
     """It stays in the register, and can be activated again."""
-    store = CredentialStore(disk_of(), SystemRandomness())
+    store = CredentialStore(make_disk(), SystemRandomness())
     access_key_id, _ = store.create_root(ACCOUNT)
     (root,) = store.identities
     (key,) = root.keys
@@ -127,9 +127,9 @@ def test_an_inactive_access_key_authenticates_nobody() -> None:
     assert store.find(access_key_id, None) is not None
 
 
-def test_a_register_of_version_0_2_stays_one_and_refuses_what_that_version_would_ignore() -> None:
+def test_a_version_0_2_store_keeps_its_format_and_rejects_data_that_0_2_would_ignore() -> None:
     """Until its keys are replaced. A refused change changes nothing."""
-    disk, bob = disk_of(), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOB")
+    disk, bob = make_disk(), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOB")
     SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, SystemRandomness()).save(
         msgpack.encode([astuple(bob)[:7]])
     )
@@ -157,7 +157,7 @@ class CountingDisk(MemoryDisk):
         return super().read(name)
 
 
-def test_who_invents_access_keys_does_not_have_the_register_read_each_time() -> None:
+def test_unknown_access_keys_do_not_reload_the_store_each_time() -> None:
     """It may be large, and whoever asks has proven nothing; a new access key is known after the next look at last."""
     disk = CountingDisk(SeededRandomness(7, "authentication"))
     store = CredentialStore(disk, SystemRandomness())

@@ -74,7 +74,7 @@ def test_a_new_host_keeps_waiting_after_an_unusable_store():
     assert (disk.snapshot(), set(problems)) == ({}, {"register_key_awaited"})
 
 
-def test_an_unusable_register_of_key_stores_is_not_written():
+def test_an_unusable_key_store_registry_is_not_written():
     disk = MemoryDisk(SEEDED_RANDOMNESS)
     file = KeyStoreRegistry(disk, SEEDED_RANDOMNESS).file
     with pytest.raises(FormatError):

@@ -13,25 +13,25 @@ from keystead.identifiers import root_arn
 from keystead.services.authentication.authenticator import SignatureVerifier
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication import test_assume_role as roles
-from tests.unit.services.authentication.test_identity_requests import signed_request
+from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
 from tests.unit.services.authentication.test_replaced_keys import (
     ACCOUNT,
     ALICE,
     APP,
     HOUR,
     YEAR,
-    made_with,
-    service_of,
-    session_of,
-    works,
+    forge_session_token,
+    is_session_accepted,
+    make_session,
+    make_store,
 )
 
 
 def test_a_signing_key_belongs_to_a_secret_and_not_to_an_access_key_id():
-    store = service_of(version="now")
+    store = make_store(version="now")
     keys = SignatureVerifier(store)
     for secret in (b"chosen by the forger", b"that of the owner"):
-        session = replace(session_of(ALICE, DEFAULT_TIME_MS), key=AccessKey("ASIASAMEIDSAMEIDSAME", secret))
+        session = replace(make_session(ALICE, DEFAULT_TIME_MS), key=AccessKey("ASIASAMEIDSAMEIDSAME", secret))
         scope = "20270115/eu-central-1/kms/aws4_request"
         authorization, _ = parse_authorization_header(
             f"AWS4-HMAC-SHA256 Credential=ASIASAMEIDSAMEIDSAME/{scope}, SignedHeaders=host, Signature={'0' * 64}"
@@ -46,12 +46,12 @@ def test_a_signing_key_belongs_to_a_secret_and_not_to_an_access_key_id():
 
 
 def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
-    store = service_of(version="now")
+    store = make_store(version="now")
     former = store.contents_without_identities.session_keys
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     root_key, _ = store.create_root(ACCOUNT)
-    forged = replace(session_of(ALICE, DEFAULT_TIME_MS), key=AccessKey(root_key, b"chosen by the forger"))
-    assert not works(store, forged, made_with(former, forged))
+    forged = replace(make_session(ALICE, DEFAULT_TIME_MS), key=AccessKey(root_key, b"chosen by the forger"))
+    assert not is_session_accepted(store, forged, forge_session_token(former, forged))
 
 
 @pytest.mark.parametrize(
@@ -65,15 +65,15 @@ def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
     ],
 )
 def test_a_session_that_the_service_could_not_have_made_is_refused(fields):
-    store = service_of(version="now")
-    forged = replace(session_of(APP, DEFAULT_TIME_MS), **fields)
-    assert not works(store, forged, store.create_session_token(forged))
+    store = make_store(version="now")
+    forged = replace(make_session(APP, DEFAULT_TIME_MS), **fields)
+    assert not is_session_accepted(store, forged, store.create_session_token(forged))
 
 
 @pytest.fixture
 def service():
     made = roles.Service()
-    made.role(roles.APP, roles.statement(roles.ACCOUNT), policies=(roles.TAKE,))
+    made.put_role(roles.APP, roles.make_trust_statement(roles.ACCOUNT), policies=(roles.ASSUME_ROLE_POLICY,))
     return made
 
 
@@ -82,34 +82,37 @@ def is_accepted(service, session):
 
 
 def update_access_key(service, status, now):
-    key_id, root = service.keys[roles.user("alice")][0], service.keys[root_arn(roles.ACCOUNT)]
+    key_id, root = service.keys[roles.make_user_arn("alice")][0], service.keys[root_arn(roles.ACCOUNT)]
     body = f"Action=UpdateAccessKey&UserName=alice&AccessKeyId={key_id}&Status={status}"
-    assert asyncio.run(service.requests.handle(signed_request("iam", body, root, now=now), now)).status == 200
+    assert (
+        asyncio.run(service.requests.handle(make_signed_identity_request("iam", body, root, now=now), now)).status
+        == 200
+    )
 
 
 def test_a_chain_continues_on_a_host_whose_clock_is_behind(service):
-    first = service.take(service.keys[roles.user("alice")], roles.APP, now=DEFAULT_TIME_MS + 3_000)
-    assert is_accepted(service, service.take(first, roles.APP, now=DEFAULT_TIME_MS))
+    first = service.assume_role(service.keys[roles.make_user_arn("alice")], roles.APP, now=DEFAULT_TIME_MS + 3_000)
+    assert is_accepted(service, service.assume_role(first, roles.APP, now=DEFAULT_TIME_MS))
 
 
 def test_reactivating_an_access_key_revives_none_of_its_sessions(service):
-    alice = service.keys[roles.user("alice")]
-    session = service.take(alice, roles.APP)
+    alice = service.keys[roles.make_user_arn("alice")]
+    session = service.assume_role(alice, roles.APP)
     update_access_key(service, "Active", DEFAULT_TIME_MS + 500)
     assert is_accepted(service, session)
     update_access_key(service, "Inactive", DEFAULT_TIME_MS + 1_000)
     update_access_key(service, "Active", DEFAULT_TIME_MS + 2_000)
     assert not is_accepted(service, session)
-    assert is_accepted(service, service.take(alice, roles.APP, now=DEFAULT_TIME_MS + 2_000))
+    assert is_accepted(service, service.assume_role(alice, roles.APP, now=DEFAULT_TIME_MS + 2_000))
 
 
 @pytest.mark.parametrize("removed", ["access key", "role"])
 def test_reinstating_an_older_store_revives_no_session(service, removed):
-    alice, store = service.keys[roles.user("alice")], service.credentials
-    session, older = service.take(alice, roles.APP), store.current
+    alice, store = service.keys[roles.make_user_arn("alice")], service.credentials
+    session, older = service.assume_role(alice, roles.APP), store.current
     role = find_identity(store.identities, roles.APP)
     without_role = tuple(identity for identity in store.identities if identity != role)
     store.replace_identities(without_role if removed == "role" else remove_access_key(store.identities, alice[0]))
     store.restore_old_version(older, 0, DEFAULT_TIME_MS + 1_000)
     assert not is_accepted(service, session)
-    assert is_accepted(service, service.take(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))
+    assert is_accepted(service, service.assume_role(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))

@@ -13,7 +13,7 @@ from keystead.core.identities.store import SealingKeyPurpose
 from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt_bucket_record, reencrypt_bucket_record
 from keystead.errors import ConflictError, SealError
 from keystead.identifiers import Region
-from tests.effort import choose_repetitions, fresh_seed
+from tests.effort import choose_repetitions, use_random_seed
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS
 from tests.unit.services.authentication.test_sharing import Hosts
@@ -37,7 +37,7 @@ def lose_commits(hosts, change):
 
 def settle(hosts):
     for _ in range(4):
-        hosts.look()
+        hosts.poll()
     assert {host.credentials.file.ciphertext for host in hosts.all} == {hosts.database.row[1]}
 
 
@@ -50,7 +50,7 @@ def test_both_sides_of_a_fork_keep_their_changes(changes_elsewhere):
     for name in names:
         add_users(second, name)
     settle(hosts)
-    assert hosts.knowing() == []
+    assert hosts.list_accepting_hosts() == []
     assert list_users(second) == {"ben", "ada", *names}
     assert [merge.conflicts for merge in first.merges] == [()]
 
@@ -62,8 +62,8 @@ def test_hosts_merge_without_the_database():
     lose_commits(hosts, lambda: first.revoke(hosts.key))
     add_users(second, "ada")
     add_users(second, "bob")
-    asyncio.run(second.sharing.synchronize_with_peers([second.client("a")]))
-    assert not second.knows(hosts.key)
+    asyncio.run(second.sharing.synchronize_with_peers([second.make_peer_client("a")]))
+    assert not second.has_access_key(hosts.key)
     assert list_users(second) == {"ben", "ada", "bob"}
 
 
@@ -74,7 +74,7 @@ def test_a_revocation_survives_a_fork_that_is_longer_than_the_history():
     add_users(second, *[f"user{number}" for number in range(MAX_HISTORY_ITEMS)])
     assert second.credentials.current.history.compacted
     settle(hosts)
-    assert hosts.knowing() == []
+    assert hosts.list_accepting_hosts() == []
     assert len(list_users(first)) == MAX_HISTORY_ITEMS + 1
 
 
@@ -110,7 +110,7 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
             decrypt_bucket_record(resealed, "photos", (replace(side.bucket_keys[0], generation=3),))
 
 
-def test_reinstating_goes_back_on_all_hosts():
+def test_reinstating_an_older_store_applies_to_all_hosts():
     hosts = Hosts()
     first, second, _ = hosts.all
     older = first.credentials.current
@@ -118,7 +118,7 @@ def test_reinstating_goes_back_on_all_hosts():
     settle(hosts)
     second.credentials.restore_old_version(older, 0, DEFAULT_TIME_MS)
     settle(hosts)
-    assert hosts.knowing() == ["a", "b", "c"]
+    assert hosts.list_accepting_hosts() == ["a", "b", "c"]
 
 
 def test_before_level_4_a_fork_of_equal_generations_keeps_revocations_and_the_released_format():
@@ -127,7 +127,7 @@ def test_before_level_4_a_fork_of_equal_generations_keeps_revocations_and_the_re
     lose_commits(hosts, lambda: first.revoke(hosts.key))
     add_users(second, "ada")
     settle(hosts)
-    assert hosts.knowing() == []
+    assert hosts.list_accepting_hosts() == []
     assert list_users(second) == {"ben"}
     assert first.credentials.file.read()[0] == 0x9A  # an array of ten fields
 
@@ -147,7 +147,7 @@ class RandomForks:
         if self.dice.random() < 0.3:
             self.hosts.database.row = self.dice.choice(self.rows)
         if self.dice.random() < 0.4:
-            asyncio.run(host.look(*self.dice.sample("abc", self.dice.randrange(3))))
+            asyncio.run(host.synchronize(*self.dice.sample("abc", self.dice.randrange(3))))
         else:
             try:
                 self.change(host.credentials)
@@ -179,7 +179,7 @@ class RandomForks:
 
 def test_after_any_forks_all_hosts_have_every_acknowledged_change():
     for _ in range(choose_repetitions(8, 1_000)):
-        with fresh_seed() as seed:
+        with use_random_seed() as seed:
             forks = RandomForks(seed)
             for _ in range(30):
                 forks.step()

@@ -13,13 +13,13 @@ from keystead.errors import KeysteadError, PeerUnavailable
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.labels import DomainSeparationLabel
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 
-FRONT_END = person("front-end", Permission.SERVE)
+FRONT_END = make_person("front-end", Permission.SERVE)
 
 
-class Joining:
+class JoinScenario:
     """A first host with a register, and a second one that wants it."""
 
     def __init__(self):
@@ -35,28 +35,28 @@ class Joining:
         return True
 
 
-def test_a_new_host_gets_the_register_with_its_key():
+def test_a_new_host_gets_the_identity_store_with_its_key():
     """As soon as the first one has recorded that it may have them."""
-    joining = Joining()
+    joining = JoinScenario()
     assert joining.is_refused()
     assert not joining.first.follow()
     key = joining.first.register_ben()
     assert asyncio.run(joining.second.join("a")).knows(key)
 
 
-def test_nobody_else_gets_anything():
+def test_unauthorized_requesters_get_nothing():
     """Neither a front end nor a stranger."""
-    joining = Joining()
+    joining = JoinScenario()
     joining.first.follow()
-    for one in (FRONT_END, person("stranger", Permission.VOUCH)):
+    for one in (FRONT_END, make_person("stranger", Permission.VOUCH)):
         host = Host("x", joining.domain, joining.database, joining.wire)
         host.identity = type(host.identity)(operator=one.operator.id, key=one.key)
         assert joining.is_refused(host)
 
 
-def test_a_host_that_left_gets_nothing_from_one_that_has_not_heard_of_it():
+def test_a_removed_host_gets_nothing_from_a_host_that_missed_the_removal():
     """The holders in the register tell."""
-    joining = Joining()
+    joining = JoinScenario()
     first, second = joining.first, joining.second
     third = Host("c", joining.domain, joining.database, joining.wire)
     joining.domain.set_operators(first.person, second.person, third.person)
@@ -67,17 +67,17 @@ def test_a_host_that_left_gets_nothing_from_one_that_has_not_heard_of_it():
     second.domain.version = second.domain.state.version = joining.domain.version
     joining.domain.set_operators(first.person, second.person)
     assert first.follow()
-    asyncio.run(second.look("a"))
+    asyncio.run(second.synchronize("a"))
     assert second.credentials.file.ciphertext == first.credentials.file.ciphertext
     assert not second.follow()  # nor does it take the removed one for a new one
     with pytest.raises(PeerUnavailable):
-        asyncio.run(third.client("b").fetch_newer(0, b""))
+        asyncio.run(third.make_peer_client("b").fetch_newer(0, b""))
 
 
 @pytest.mark.parametrize("what", ["recipient", "generation", "key_id", "nonce"])
-def test_who_relays_a_request_cannot_change_it(what):
+def test_a_relay_cannot_change_a_request(what):
     """Above all not to whom the key is sealed."""
-    joining = Joining()
+    joining = JoinScenario()
     joining.first.follow()
     other = RecipientKey.generate(SEEDED_RANDOMNESS).public_key
     changes = {"recipient": other, "generation": 5, "key_id": b"another", "nonce": bytes(32)}
@@ -93,9 +93,9 @@ def test_who_relays_a_request_cannot_change_it(what):
     assert joining.is_refused()
 
 
-def test_who_relays_an_answer_cannot_change_or_repeat_it():
+def test_a_relay_cannot_change_or_replay_a_response():
     """A link or a database that somebody has taken over gives no host a register of its own."""
-    joining = Joining()
+    joining = JoinScenario()
     joining.first.follow()
     false = Host("a", joining.domain, Database(), Wire())
     false.start().credentials.create_root(ACCOUNT)
@@ -120,20 +120,20 @@ def test_who_relays_an_answer_cannot_change_or_repeat_it():
         assert joining.is_refused()
 
 
-def test_a_service_of_version_0_2_gets_the_key_of_a_register_that_it_reads():
+def test_a_version_0_2_service_gets_the_key_of_a_store_that_it_can_read():
     """Until the register has keys of its own."""
-    joining = Joining()
+    joining = JoinScenario()
     host = joining.first
     host.disk.remove("credentials.sealed")
     joining.database.row = None
     SealedFile(host.disk, "credentials", DomainSeparationLabel.CREDENTIALS, SEEDED_RANDOMNESS).save(msgpack.encode(()))
     host.start()
-    assert asyncio.run(_asked_as_before(joining)) == bytes(host.credentials.file.key.view)
+    assert asyncio.run(_request_key_as_version_0_2(joining)) == bytes(host.credentials.file.key.view)
     host.credentials.replace_keys((), 1)
-    assert asyncio.run(_asked_as_before(joining)) is None
+    assert asyncio.run(_request_key_as_version_0_2(joining)) is None
 
 
-async def _asked_as_before(joining):
+async def _request_key_as_version_0_2(joining):
     """Return the key that a service of version 0.2 gets, or None."""
     received: list[bytes] = []
 

@@ -32,7 +32,7 @@ def clients() -> IdentityClients:
 
 @pytest.fixture
 def iam(clients: IdentityClients) -> Any:
-    return clients.client("iam", check=False)
+    return clients.make_client("iam", check=False)
 
 
 def test_names_are_found_and_sorted_in_any_case(iam: Any) -> None:
@@ -50,7 +50,7 @@ def test_names_are_found_and_sorted_in_any_case(iam: Any) -> None:
 def test_another_case_does_not_bypass_a_deny(clients: IdentityClients, iam: Any) -> None:
     iam.create_user(UserName="Admin")
     deny = {"Effect": "Deny", "Action": "iam:*", "Resource": f"arn:aws:iam::{ACCOUNT}:user/Admin"}
-    helpdesk = clients.user("helpdesk", {"Statement": [ALLOW, deny]})
+    helpdesk = clients.create_user_with_client("helpdesk", {"Statement": [ALLOW, deny]})
     assert get_error(helpdesk.create_access_key, UserName="admin")[0] == "AccessDenied"
 
 
@@ -93,7 +93,7 @@ def test_policies_with_arns_that_aws_rejects_are_rejected(clients: IdentityClien
     iam.create_role(RoleName="app", AssumeRolePolicyDocument=format_policy(TRUST_STATEMENT))
     iam.create_user(UserName="anna")
     iam.put_user_policy(UserName="anna", PolicyName="all", PolicyDocument=format_policy(ALLOW | {"Action": "*"}))
-    sts = clients.client("sts", clients.session(f"arn:aws:iam::{ACCOUNT}:user/anna"))
+    sts = clients.make_client("sts", clients.make_session_credentials(f"arn:aws:iam::{ACCOUNT}:user/anna"))
     role = {"RoleArn": f"arn:aws:iam::{ACCOUNT}:role/app", "RoleSessionName": "web"}
     for arn in INVALID_RESOURCES:
         policy = format_policy(ALLOW, ALLOW | {"Effect": "Deny", "Resource": ["*", arn]})
@@ -115,7 +115,7 @@ def test_sids_of_new_policies_are_unique_and_alphanumeric(
     role = iam.create_role(RoleName="web", AssumeRolePolicyDocument=format_policy(TRUST_STATEMENT))["Role"]["Arn"]
     user = iam.create_user(UserName="anna")["User"]["Arn"]
     iam.put_user_policy(UserName="anna", PolicyName="all", PolicyDocument=format_policy(ALLOW | {"Action": "*"}))
-    sts = clients.client("sts", clients.session(user))
+    sts = clients.make_client("sts", clients.make_session_credentials(user))
     identity, trust = (format_policy(base | {"Sid": "Keep"}, base | {"Sid": sid}) for base in (ALLOW, TRUST_STATEMENT))
     for code, message in (
         get_error(iam.create_policy, PolicyName="new", PolicyDocument=identity),
@@ -156,6 +156,6 @@ def test_stored_policies_that_would_now_be_rejected_keep_working(clients: Identi
     user = Identity(f"arn:aws:iam::{ACCOUNT}:user/old", "AIDA" + "A" * 17, (policy,))
     clients.credentials.replace_identities(put_identity(clients.credentials.identities, user))
     key = iam.create_access_key(UserName="old")["AccessKey"]
-    own = clients.client("iam", (key["AccessKeyId"], key["SecretAccessKey"]))
+    own = clients.make_client("iam", (key["AccessKeyId"], key["SecretAccessKey"]))
     own.tag_user(UserName="old", Tags=[{"Key": "team", "Value": "red"}])
     assert own.get_user_policy(UserName="old", PolicyName="policy-1")["PolicyDocument"] == json.loads(policy)

@@ -55,7 +55,7 @@ VALUES: dict[str, Any] = {
     "VersionId": "v2",
 }
 """A value for each member of requests, with which most operations succeed."""
-OTHERWISE: dict[str, dict[str, Any]] = {
+VALUE_OVERRIDES: dict[str, dict[str, Any]] = {
     "AttachRolePolicy": {"PolicyArn": f"{POLICY}-too"},
     "AttachUserPolicy": {"PolicyArn": f"{POLICY}-too"},
     "CreateRole": {"RoleName": "new"},
@@ -65,9 +65,9 @@ OTHERWISE: dict[str, dict[str, Any]] = {
     "DeleteUser": {"UserName": "free"},
     "UpdateAssumeRolePolicy": {"PolicyDocument": TRUST},
 }
-REFUSED = {"MaxSigninSessionDuration"}
+UNSUPPORTED_MEMBERS = {"MaxSigninSessionDuration"}
 """Members that would not do what they say."""
-FAILING = {"DeleteLoginProfile": "NoSuchEntity", "GetLoginProfile": "NoSuchEntity"}
+EXPECTED_ERRORS = {"DeleteLoginProfile": "NoSuchEntity", "GetLoginProfile": "NoSuchEntity"}
 """Nobody has a password here."""
 
 
@@ -76,7 +76,7 @@ class World:
 
     def __init__(self) -> None:
         self.clients = IdentityClients()
-        self.iam = iam = self.clients.client("iam", check=False)
+        self.iam = iam = self.clients.make_client("iam", check=False)
         for name in ("bob", "free"):
             iam.create_user(UserName=name)
         for name in ("app", "free"):
@@ -92,7 +92,7 @@ class World:
         self.key = iam.create_access_key(UserName="bob")["AccessKey"]["AccessKeyId"]
         self._first = self._kept = self.clients.credentials.current
 
-    def keep(self) -> None:
+    def save_checkpoint(self) -> None:
         """Have only what comes later undone after each request."""
         self._kept = self.clients.credentials.current
 
@@ -101,7 +101,7 @@ class World:
         self._kept = self._first
         self.clients.credentials.save_new_version(self._first)
 
-    def code(self, operation: OperationModel, given: dict[str, Any], client: Any = None) -> str:
+    def try_request(self, operation: OperationModel, given: dict[str, Any], client: Any = None) -> str:
         """Return the code of the error that a request gets, empty if it succeeds. Nothing stays changed."""
         try:
             getattr(client or self.iam, xform_name(operation.name))(**given)
@@ -111,27 +111,27 @@ class World:
             self.clients.credentials.save_new_version(self._kept)
         return ""
 
-    def request(self, operation: OperationModel) -> dict[str, Any]:
+    def make_request(self, operation: OperationModel) -> dict[str, Any]:
         """Return a request with all members that the model has."""
         members = operation.input_shape.members if operation.input_shape else ()
-        values = {**VALUES, "AccessKeyId": self.key, **OTHERWISE.get(operation.name, {})}
-        return {name: values[name] for name in members if name not in REFUSED}
+        values = {**VALUES, "AccessKeyId": self.key, **VALUE_OVERRIDES.get(operation.name, {})}
+        return {name: values[name] for name in members if name not in UNSUPPORTED_MEMBERS}
 
 
 @pytest.fixture(scope="module")
-def shared() -> World:
+def shared_world() -> World:
     """Return one for all tests."""
     return World()
 
 
 @pytest.fixture
-def world(shared: World) -> World:
+def world(shared_world: World) -> World:
     """Return it as it was at first."""
-    shared.restore()
-    return shared
+    shared_world.restore()
+    return shared_world
 
 
-def operations(world: World) -> Iterator[OperationModel]:
+def list_operation_models(world: World) -> Iterator[OperationModel]:
     """Yield the models of all operations."""
     for service, name in OPERATIONS:
         if service == IAM_SERVICE_NAME:
@@ -140,31 +140,33 @@ def operations(world: World) -> Iterator[OperationModel]:
 
 def test_every_member_of_the_model_is_accepted(world: World) -> None:
     """Terraform and others send members that change nothing, such as an empty description."""
-    found = {one.name: world.code(one, world.request(one)) for one in operations(world)}
-    assert {name: code for name, code in found.items() if code} == FAILING
-    for operation in operations(world):
-        for name in REFUSED & set(operation.input_shape.members if operation.input_shape else ()):
-            assert world.code(operation, {**world.request(operation), name: VALUES[name]}) == "InvalidInput"
+    found = {one.name: world.try_request(one, world.make_request(one)) for one in list_operation_models(world)}
+    assert {name: code for name, code in found.items() if code} == EXPECTED_ERRORS
+    for operation in list_operation_models(world):
+        for name in UNSUPPORTED_MEMBERS & set(operation.input_shape.members if operation.input_shape else ()):
+            assert world.try_request(operation, {**world.make_request(operation), name: VALUES[name]}) == "InvalidInput"
 
 
-def test_whoever_may_do_one_thing_may_do_nothing_else(world: World) -> None:
+def test_permission_for_one_operation_allows_no_other(world: World) -> None:
     """A user whom he makes has neither an access key nor permissions nor tags, by which policies give some."""
     only = {"Statement": {"Effect": "Allow", "Action": "iam:CreateUser", "Resource": "*"}}
-    eve = world.clients.user("eve", only)
-    world.keep()
-    found = {one.name: world.code(one, world.request(one), eve) for one in operations(world)}
+    eve = world.clients.create_user_with_client("eve", only)
+    world.save_checkpoint()
+    found = {one.name: world.try_request(one, world.make_request(one), eve) for one in list_operation_models(world)}
     assert set(found.values()) == {"AccessDenied"}
     eve.create_user(UserName="new")
 
 
-def test_nobody_reaches_another_account(world: World) -> None:
+def test_no_operation_accesses_another_account(world: World) -> None:
     """Not even its root user, by any operation. He finds nothing, permissions boundaries for his own users included."""
     account, key = AccountId("444455556666"), world.clients.credentials.generate_access_key("AKIA")
     root = put_identity(world.clients.credentials.identities, Identity(root_arn(account), account))
     world.clients.credentials.replace_identities(add_access_key(root, root_arn(account), key))
-    world.keep()
-    stranger = world.clients.client("iam", (key.id, key.secret.decode()), check=False)
-    found = {one.name: world.code(one, world.request(one), stranger) for one in operations(world)}
+    world.save_checkpoint()
+    stranger = world.clients.make_client("iam", (key.id, key.secret.decode()), check=False)
+    found = {
+        one.name: world.try_request(one, world.make_request(one), stranger) for one in list_operation_models(world)
+    }
     listed = {"ListAccountAliases", "ListPolicies", "ListRoles", "ListUsers", "ListVirtualMFADevices"}
     assert {name for name, code in found.items() if not code} == {"CreatePolicy"} | listed
     assert set(found.values()) == {"", "NoSuchEntity", "AccessDenied"}
@@ -172,7 +174,7 @@ def test_nobody_reaches_another_account(world: World) -> None:
         assert getattr(stranger, operation)()[member] == []
 
 
-def broken(shape: Shape, *, required: bool) -> Iterator[object]:
+def generate_invalid_values(shape: Shape, *, required: bool) -> Iterator[object]:
     """Yield values that the model does not allow for a member; None stands for its absence."""
     if required:
         yield None
@@ -184,14 +186,14 @@ def broken(shape: Shape, *, required: bool) -> Iterator[object]:
         yield int(shape.metadata["max"]) + 1
 
 
-def test_every_demand_of_the_model_is_made(world: World) -> None:
+def test_every_constraint_of_the_model_is_enforced(world: World) -> None:
     """On members of requests, before anybody looks at what they name."""
     accepted = []
-    for operation in operations(world):
+    for operation in list_operation_models(world):
         for name, shape in (operation.input_shape.members if operation.input_shape else {}).items():
-            for value in broken(shape, required=name in operation.input_shape.required_members):
-                given = {**world.request(operation), name: value}
-                code = world.code(operation, {key: one for key, one in given.items() if one is not None})
+            for value in generate_invalid_values(shape, required=name in operation.input_shape.required_members):
+                given = {**world.make_request(operation), name: value}
+                code = world.try_request(operation, {key: one for key, one in given.items() if one is not None})
                 if code != "ValidationError":
                     accepted.append((operation.name, name, value, code))
     assert accepted == []

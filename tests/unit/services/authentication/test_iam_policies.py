@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, put_identity
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
-from tests.unit.services.authentication.test_web_identity import GITHUB, World, token, trust
+from tests.unit.services.authentication.test_web_identity import GITHUB, World, make_github_token, make_trust_policy
 
 
 def build_policy(*statements: dict[str, Any]) -> str:
@@ -19,7 +19,7 @@ def build_policy(*statements: dict[str, Any]) -> str:
 
 def deny_in_trust_policy(world: World, **deny: Any) -> None:
     """Add a Deny statement to the role's trust policy."""
-    admitted = json.loads(trust())["Statement"]
+    admitted = json.loads(make_trust_policy())["Statement"]
     denied = admitted | {"Effect": "Deny"} | deny
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=build_policy(admitted, denied))
 
@@ -39,17 +39,17 @@ def deny_in_trust_policy(world: World, **deny: Any) -> None:
 def test_a_deny_on_any_claim_denies(path: str, claims: dict[str, Any], value: str) -> None:
     world = World()
     deny_in_trust_policy(world, Condition={"ForAnyValue:StringEquals": {f"{GITHUB}:{path}": value}})
-    assert world.refused(token(**claims))[0] == "AccessDenied"
-    world.take(token(realm_access={"roles": ["staff"]}))
+    assert world.expect_error(make_github_token(**claims))[0] == "AccessDenied"
+    world.assume_role(make_github_token(realm_access={"roles": ["staff"]}))
 
 
 def test_a_deny_may_name_the_provider_by_domain_name_but_an_allow_may_not() -> None:
     world = World()
     deny_in_trust_policy(world, Principal={"Federated": GITHUB}, Condition={})
-    assert world.refused()[0] == "AccessDenied"
-    allowing = trust(Principal={"Federated": GITHUB}, Condition={})
+    assert world.expect_error()[0] == "AccessDenied"
+    allowing = make_trust_policy(Principal={"Federated": GITHUB}, Condition={})
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=allowing)
-    assert world.refused()[0] == "AccessDenied"
+    assert world.expect_error()[0] == "AccessDenied"
 
 
 DENY = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}
@@ -66,14 +66,14 @@ DENY = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}
 )
 def test_iam_refuses_policies_with_mistakes_that_aws_refuses(statements: list[dict[str, Any]]) -> None:
     with pytest.raises(ClientError, match="MalformedPolicyDocument"):
-        IdentityClients().client("iam").create_policy(PolicyName="odd", PolicyDocument=build_policy(*statements))
+        IdentityClients().make_client("iam").create_policy(PolicyName="odd", PolicyDocument=build_policy(*statements))
 
 
 def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> None:
     clients = IdentityClients()
     arn, unique_id = "arn:aws:iam::444455556666:user/carol", "AIDAEXAMPLEEXAMPLE222"
     clients.credentials.replace_identities(put_identity(clients.credentials.identities, Identity(arn, unique_id)))
-    iam = clients.client("iam")
+    iam = clients.make_client("iam")
 
     def trusting(name: str) -> str:
         return build_policy({"Effect": "Allow", "Principal": {"AWS": name}, "Action": "sts:AssumeRole"})
@@ -88,11 +88,13 @@ def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> 
 def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_policy_denies_it() -> None:
     """As ``docs/how-to/aws-iam.md`` says."""
     clients = IdentityClients()
-    iam = clients.user("maker", {"Statement": {"Effect": "Allow", "Action": "iam:CreateRole", "Resource": "*"}})
+    iam = clients.create_user_with_client(
+        "maker", {"Statement": {"Effect": "Allow", "Action": "iam:CreateRole", "Resource": "*"}}
+    )
     trusted = {"Effect": "Allow", "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/maker"}, "Action": "sts:*"}
     role = iam.create_role(RoleName="own", AssumeRolePolicyDocument=build_policy(trusted))["Role"]["Arn"]
-    key = clients.client("iam").create_access_key(UserName="maker")["AccessKey"]
-    sts = clients.client("sts", (key["AccessKeyId"], key["SecretAccessKey"]))
+    key = clients.make_client("iam").create_access_key(UserName="maker")["AccessKey"]
+    sts = clients.make_client("sts", (key["AccessKeyId"], key["SecretAccessKey"]))
     request = {"RoleArn": role, "RoleSessionName": "me", "Tags": [{"Key": "team", "Value": "payroll"}]}
     sts.assume_role(**request)
     limit = build_policy(DENY | {"Effect": "Allow", "Action": "*"}, DENY | {"Action": "sts:TagSession"})

@@ -18,10 +18,10 @@ from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.services.authentication.test_identity_requests import Service
-from tests.unit.services.authentication.test_web_identity import World, token
+from tests.unit.services.authentication.test_web_identity import World, make_github_token
 
-EVERYTHING = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
-ONE_REQUEST = 1e-6
+ALLOW_ALL_POLICY = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
+SINGLE_REQUEST_RATE = 1e-6
 """A rate that allows one request within any test."""
 
 
@@ -35,7 +35,7 @@ def try_call(call: Callable[..., Any], **members: Any) -> str:
 
 
 def test_a_page_of_long_roles_ends_early_and_the_next_one_continues() -> None:
-    iam = IdentityClients().client("iam")
+    iam = IdentityClients().make_client("iam")
     user = iam.create_user(UserName="long", Path=f"/{'!' * 510}/")["User"]["UserId"]
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": [user] * 100}, "Action": "sts:AssumeRole"}}
     names = [f"role-{number}" for number in range(5)]
@@ -64,20 +64,20 @@ def test_a_user_who_uses_up_a_quota_does_not_throttle_the_root_user(
 ) -> None:
     rates: dict[str, float] = {}
     clients = IdentityClients(limiter=RequestLimiter(rates, lambda: 0.0))
-    clients.user("busy", EVERYTHING)
-    key = clients.client("iam").create_access_key(UserName="busy")["AccessKey"]
-    rates[quota] = ONE_REQUEST
-    call = getattr(clients.client(service, (key["AccessKeyId"], key["SecretAccessKey"])), operation)
+    clients.create_user_with_client("busy", ALLOW_ALL_POLICY)
+    key = clients.make_client("iam").create_access_key(UserName="busy")["AccessKey"]
+    rates[quota] = SINGLE_REQUEST_RATE
+    call = getattr(clients.make_client(service, (key["AccessKeyId"], key["SecretAccessKey"])), operation)
     assert [try_call(call, **members) for _ in range(2)] == ["", "Throttling"]
-    assert try_call(getattr(clients.client(service), operation), **members) == ""
+    assert try_call(getattr(clients.make_client(service), operation), **members) == ""
 
 
 def test_only_admitted_tokens_count_for_the_account_of_a_role() -> None:
     world = World()
-    world.requests._limiter = RequestLimiter({request_quotas.STS_REQUESTS_QUOTA: ONE_REQUEST}, lambda: 0.0)  # noqa: SLF001
-    assert world.refused(token(sub="repo:other/app:main"))[0] == "AccessDenied"
-    world.take()
-    assert world.refused()[0] == "Throttling"
+    world.requests._limiter = RequestLimiter({request_quotas.STS_REQUESTS_QUOTA: SINGLE_REQUEST_RATE}, lambda: 0.0)  # noqa: SLF001
+    assert world.expect_error(make_github_token(sub="repo:other/app:main"))[0] == "AccessDenied"
+    world.assume_role()
+    assert world.expect_error()[0] == "Throttling"
 
 
 def count_admitted(limiter: RequestLimiter, quota: str, payer: object = "payer") -> int:
@@ -112,7 +112,7 @@ def test_a_long_response_counts_as_many_requests() -> None:
 def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     rates: dict[str, float] = {}
     clients = IdentityClients(limiter=RequestLimiter(rates, lambda: 0.0))
-    iam = clients.client("iam")
+    iam = clients.make_client("iam")
     iam.create_user(UserName="large")
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{'x' * 1_000}"}
     iam.put_user_policy(UserName="large", PolicyName="large", PolicyDocument=json.dumps({"Statement": statement}))
@@ -123,9 +123,11 @@ def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypa
     assert [try_call(iam.get_user, UserName="large") for _ in range(4)] == [""] * 4
 
 
-def test_refusals_in_the_trail_are_short_and_few() -> None:
-    clients = IdentityClients(limiter=RequestLimiter({request_quotas.AUDITED_DENIALS_QUOTA: ONE_REQUEST}, lambda: 0.0))
-    nobody, other = clients.user("nobody"), clients.user("other")
+def test_denials_in_the_audit_trail_are_limited_in_size_and_number() -> None:
+    clients = IdentityClients(
+        limiter=RequestLimiter({request_quotas.AUDITED_DENIALS_QUOTA: SINGLE_REQUEST_RATE}, lambda: 0.0)
+    )
+    nobody, other = clients.create_user_with_client("nobody"), clients.create_user_with_client("other")
     size, count = clients.log.get_disk_usage().size, len(read_audit_trail(clients.log)[1])
     arn = f"arn:aws:iam::{ACCOUNT}:policy/{'x' * 2000}"
     assert [try_call(nobody.get_policy, PolicyArn=arn) for _ in range(3)] == ["AccessDenied", *["Throttling"] * 2]
@@ -136,7 +138,7 @@ def test_refusals_in_the_trail_are_short_and_few() -> None:
 
 def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
     clients = IdentityClients()
-    culprit, root = clients.user("culprit"), clients.client("iam")
+    culprit, root = clients.create_user_with_client("culprit"), clients.make_client("iam")
     (key,) = root.list_access_keys(UserName="culprit")["AccessKeyMetadata"]
     log, usage = clients.log, clients.log.get_disk_usage()
 
@@ -159,5 +161,5 @@ def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
 
 def test_a_number_with_thousands_of_digits_is_a_validation_error() -> None:
     service = Service()
-    status, answer = service.ask("sts", f"Action=AssumeRoleWithWebIdentity&DurationSeconds={'9' * 5000}")
+    status, answer = service.send_request("sts", f"Action=AssumeRoleWithWebIdentity&DurationSeconds={'9' * 5000}")
     assert (status, answer["Error"]["Code"], service.reported) == (400, "ValidationError", [])

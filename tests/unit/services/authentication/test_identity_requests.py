@@ -29,7 +29,7 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.server import ClientConnection
 from tests.simulators.identity_trail import make_memory_trail
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, MemoryLog, SeededRandomness, SettableClock
 
 ACCOUNT = AccountId("111122223333")
@@ -56,7 +56,7 @@ def get_user(_asked, request):
     raise ServiceError("NoSuchEntity", f"The user with name {request.user_name} cannot be found.")
 
 
-def take_role(asked, request):
+def assume_role(asked, request):
     """Give a session to whoever asks."""
     key = asked.generate_access_key("ASIA")
     session = StsSession(key=key, arn=request.role_arn, unique_id="AROA", issued=asked.now, expires=asked.now + 900_000)
@@ -83,7 +83,7 @@ class Service:
                 name="AssumeRoleWithWebIdentity",
                 service="sts",
                 parameters=AssumeRoleWithWebIdentityRequest,
-                run=take_role,
+                run=assume_role,
                 is_signed=False,
             ),
         )
@@ -105,16 +105,16 @@ class Service:
             {**OPERATIONS, **known},
         )
 
-    def key_of(self, arn, *policies):
+    def create_user_with_key(self, arn, *policies):
         """Register a user, and return an access key."""
         key = self.credentials.generate_access_key("AKIA")
         users = put_identity(self.credentials.identities, Identity(arn, "AIDAEVE", policies))
         self.credentials.replace_identities(add_access_key(users, arn, key))
         return key.id, key.secret.decode()
 
-    def ask(self, service, body, key=None, **options):
+    def send_request(self, service, body, key=None, **options):
         """Return the status and what a client reads of the answer."""
-        request = signed_request(service, body, key, **options)
+        request = make_signed_identity_request(service, body, key, **options)
         answer = asyncio.run(self.requests.handle(request, DEFAULT_TIME_MS))
         operation = request.body.decode().partition("&")[0].removeprefix("Action=")
         model = MODELS[service]
@@ -124,7 +124,9 @@ class Service:
         return answer.status, read
 
 
-def signed_request(service, body, key=None, *, region="eu-central-1", signed_for=None, now=DEFAULT_TIME_MS, **more):
+def make_signed_identity_request(
+    service, body, key=None, *, region="eu-central-1", signed_for=None, now=DEFAULT_TIME_MS, **more
+):
     """Return a request to a service, signed with an access key if there is one."""
     body = f"{body}&Version={VERSIONS[service]}".encode()
     headers = {"host": "localhost", "content-type": "application/x-www-form-urlencoded", **more}
@@ -139,10 +141,10 @@ def signed_request(service, body, key=None, *, region="eu-central-1", signed_for
             region=region,
             service=signed_for or service,
         )
-    return identity_request(body, headers)
+    return make_identity_request(body, headers)
 
 
-def identity_request(body, headers, number=1):
+def make_identity_request(body, headers, number=1):
     """Return what an identity service sends."""
     values = tuple([value.encode() for value in headers.values()])
     received = authentication.AuthenticationRequest(
@@ -156,28 +158,30 @@ def service():
     return Service()
 
 
-def test_callers_learn_who_they_are(service):
+def test_get_caller_identity_returns_the_caller(service):
     """Clients call this first, and have one address for it and for the other operations."""
-    status, read = service.ask("sts", "Action=GetCallerIdentity", service.root)
+    status, read = service.send_request("sts", "Action=GetCallerIdentity", service.root)
     assert (status, read["Arn"], read["UserId"]) == (200, f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT)
-    key = service.key_of(EVE)
-    status, read = service.ask("sts", "Action=GetCallerIdentity", key)
+    key = service.create_user_with_key(EVE)
+    status, read = service.send_request("sts", "Action=GetCallerIdentity", key)
     assert (status, read["Arn"], read["UserId"], read["Account"]) == (200, EVE, "AIDAEVE", ACCOUNT)
 
 
 def test_each_failure_has_its_own_error(service):
     """With the names and the statuses of the service models."""
-    key = service.key_of(EVE)
+    key = service.create_user_with_key(EVE)
     wrong = key[0], "x" * 40
     for expected, found in {
-        (403, "SignatureDoesNotMatch"): service.ask("sts", "Action=GetCallerIdentity", wrong),
-        (403, "InvalidClientTokenId"): service.ask("sts", "Action=GetCallerIdentity", ("AKIAUNKNOWNUNKNOWN", "x")),
-        (403, "MissingAuthenticationToken"): service.ask("sts", "Action=GetCallerIdentity"),
-        (400, "InvalidAction"): service.ask("sts", "Action=GetFederationToken", key),
-        (404, "NoSuchEntity"): service.ask("iam", "Action=GetUser&UserName=ben", key),
-        (403, "AccessDenied"): service.ask("iam", "Action=CreateUser&UserName=ben", key),
-        (400, "ValidationError"): service.ask("iam", "Action=CreateUser", key),
-        (500, "InternalFailure"): service.ask("iam", "Action=GetUser&UserName=bug", key),
+        (403, "SignatureDoesNotMatch"): service.send_request("sts", "Action=GetCallerIdentity", wrong),
+        (403, "InvalidClientTokenId"): service.send_request(
+            "sts", "Action=GetCallerIdentity", ("AKIAUNKNOWNUNKNOWN", "x")
+        ),
+        (403, "MissingAuthenticationToken"): service.send_request("sts", "Action=GetCallerIdentity"),
+        (400, "InvalidAction"): service.send_request("sts", "Action=GetFederationToken", key),
+        (404, "NoSuchEntity"): service.send_request("iam", "Action=GetUser&UserName=ben", key),
+        (403, "AccessDenied"): service.send_request("iam", "Action=CreateUser&UserName=ben", key),
+        (400, "ValidationError"): service.send_request("iam", "Action=CreateUser", key),
+        (500, "InternalFailure"): service.send_request("iam", "Action=GetUser&UserName=bug", key),
     }.items():
         status, read = found
         assert (status, read["Error"]["Code"]) == expected
@@ -188,41 +192,43 @@ def test_each_failure_has_its_own_error(service):
 def test_a_signature_is_for_one_service(service):
     """Clients sign requests to AWS IAM for us-east-1, wherever they are; the AWS SDK for Java also for nowhere."""
     for region in ("us-east-1", "eu-central-1", "aws-global"):
-        assert service.ask("iam", "Action=GetUser&UserName=ben", service.root, region=region)[0] == 404
-    assert service.ask("sts", "Action=GetCallerIdentity", service.root, region="us-east-1")[0] == 403
-    assert service.ask("iam", "Action=GetUser&UserName=ben", service.root, signed_for="sts")[0] == 403
+        assert service.send_request("iam", "Action=GetUser&UserName=ben", service.root, region=region)[0] == 404
+    assert service.send_request("sts", "Action=GetCallerIdentity", service.root, region="us-east-1")[0] == 403
+    assert service.send_request("iam", "Action=GetUser&UserName=ben", service.root, signed_for="sts")[0] == 403
     target = {"x-amz-target": "TrentService.Encrypt"}
-    status, read = service.ask("iam", "Action=GetUser&UserName=ben", service.root, signed_for="kms", **target)
+    status, read = service.send_request("iam", "Action=GetUser&UserName=ben", service.root, signed_for="kms", **target)
     assert (status, read["Error"]["Code"]) == (400, "InvalidAction")
 
 
 def test_parameters_in_the_url_are_refused(service):
     """A session policy there would restrict nothing."""
-    request = signed_request("sts", "Action=GetCallerIdentity")
+    request = make_signed_identity_request("sts", "Action=GetCallerIdentity")
     request = replace(request, signed=replace(request.signed, query=b"Policy=a"))
     answer = asyncio.run(service.requests.handle(request, DEFAULT_TIME_MS))
     assert (answer.status, b"ValidationError" in answer.body) == (400, True)
 
 
-def test_a_change_is_stored_before_it_is_answered(service):
+def test_a_change_is_stored_before_the_response(service):
     """Under the lock of the register. Policies decide who may make it."""
     allow = '{"Statement":{"Effect":"Allow","Action":"iam:CreateUser","Resource":"arn:aws:iam::*:user/b*"}}'
-    key = service.key_of(EVE, allow)
-    assert service.ask("iam", "Action=CreateUser&UserName=ben", key)[0] == 200
-    assert service.ask("iam", "Action=CreateUser&UserName=kim", key)[0] == 403
+    key = service.create_user_with_key(EVE, allow)
+    assert service.send_request("iam", "Action=CreateUser&UserName=ben", key)[0] == 200
+    assert service.send_request("iam", "Action=CreateUser&UserName=kim", key)[0] == 403
     names = [one.name[2] for one in service.credentials.identities]
     assert names == [f"arn:aws:iam::{ACCOUNT}:root", "eve", "ben"]
     service.failure = RepositoryUnavailable("gone")
-    assert service.ask("iam", "Action=CreateUser&UserName=bob", key)[0] == 503
-    assert service.ask("iam", "Action=CreateUser&UserName=kim", key)[0] == 403  # without a look at the register
+    assert service.send_request("iam", "Action=CreateUser&UserName=bob", key)[0] == 503
+    assert (
+        service.send_request("iam", "Action=CreateUser&UserName=kim", key)[0] == 403
+    )  # without a look at the register
 
 
-def test_a_change_is_judged_by_the_register_that_it_changes(service):
+def test_a_change_is_authorized_against_the_store_that_it_changes(service):
     """Whoever loses his access key makes no user after that, though he asked before."""
-    key = service.key_of(EVE, '{"Statement":{"Effect":"Allow","Action":"iam:CreateUser","Resource":"*"}}')
+    key = service.create_user_with_key(EVE, '{"Statement":{"Effect":"Allow","Action":"iam:CreateUser","Resource":"*"}}')
     requests = (
-        signed_request("iam", f"Action=DeleteAccessKey&UserName=eve&AccessKeyId={key[0]}", service.root),
-        signed_request("iam", "Action=CreateUser&UserName=ben", key),
+        make_signed_identity_request("iam", f"Action=DeleteAccessKey&UserName=eve&AccessKeyId={key[0]}", service.root),
+        make_signed_identity_request("iam", "Action=CreateUser&UserName=ben", key),
     )
 
     async def at_once():
@@ -236,14 +242,14 @@ def test_a_session_comes_with_credentials_that_work(service):
     """Nobody signs this operation: a token in it shows who asks."""
     role = f"arn:aws:iam::{ACCOUNT}:role/backup"
     body = f"Action=AssumeRoleWithWebIdentity&RoleArn={role}&RoleSessionName=ci&WebIdentityToken=token"
-    status, read = service.ask("sts", body)
+    status, read = service.send_request("sts", body)
     assert (status, read["Provider"]) == (200, "local")
     assert read["Credentials"]["Expiration"] == datetime.fromtimestamp(DEFAULT_TIME_MS // 1000 + 900, UTC)
     assert set(read["Credentials"]) == {"AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration"}
 
 
-def test_a_body_that_was_changed_on_its_way_is_refused(service):
-    request = identity_request(b"Action=GetCallerIdentity&Version=2011-06-15", {"host": "a"})
+def test_a_body_altered_in_transit_is_rejected(service):
+    request = make_identity_request(b"Action=GetCallerIdentity&Version=2011-06-15", {"host": "a"})
     with pytest.raises(FormatError):
         asyncio.run(service.requests.handle(replace(request, body=b"Action=CreateAccessKey"), DEFAULT_TIME_MS))
 
@@ -255,7 +261,7 @@ class Connection:
         self.sent: list[bytes] = []
         self.is_open = True
         self.answered = asyncio.Event()
-        one = person("somebody", *permissions)
+        one = make_person("somebody", *permissions)
         self.operators = {one.operator.id: one.operator}
         nobody: Any = None
         state: Any = SimpleNamespace(find_operator=self.operators.get)
@@ -282,9 +288,9 @@ class Connection:
         self.served.on_channel_message(authentication.encode(message))
 
 
-def test_only_identity_services_are_answered(service):
+def test_only_identity_services_may_send_identity_requests(service):
     """A captured front end gets no session, and a removed identity service none from then on."""
-    asking = identity_request(b"Action=GetCallerIdentity&Version=2011-06-15", {"host": "a"}, number=7)
+    asking = make_identity_request(b"Action=GetCallerIdentity&Version=2011-06-15", {"host": "a"}, number=7)
 
     async def script() -> None:
         front_end = Connection(service.requests, Permission.SERVE)

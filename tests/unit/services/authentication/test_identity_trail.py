@@ -21,7 +21,7 @@ from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryLog, SeededRandomness
 
 IAM = f"arn:aws:iam::{ACCOUNT}:"
-SIGN = {"Statement": {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}}
+SIGN_POLICY = {"Statement": {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}}
 
 
 @pytest.fixture
@@ -30,24 +30,24 @@ def clients() -> IdentityClients:
     return IdentityClients()
 
 
-def entries(clients: IdentityClients) -> list[AuditEntry]:
+def read_entries(clients: IdentityClients) -> list[AuditEntry]:
     """Return what the trail has, all of it signed."""
     reader, found = read_audit_trail(clients.log)
     assert reader.signed == reader.uses == len(found)
     return found
 
 
-def status(error: pytest.ExceptionInfo[ClientError]) -> int:
+def get_http_status(error: pytest.ExceptionInfo[ClientError]) -> int:
     """Return the HTTP status of an error."""
     return int(error.value.response["ResponseMetadata"]["HTTPStatusCode"])
 
 
-def test_a_change_is_there_with_who_made_it_and_what_it_concerns(clients: IdentityClients) -> None:
+def test_a_change_is_recorded_with_its_caller_and_target(clients: IdentityClients) -> None:
     """Each use has the request id that the client gets, and the digest of the register that came of it."""
-    root = clients.client("iam")
+    root = clients.make_client("iam")
     answer = root.create_user(UserName="bob", Path="/ci/")
     root.update_user(UserName="bob", NewUserName="ben")
-    made, moved = entries(clients)
+    made, moved = read_entries(clients)
     assert UUID(bytes=made.use.id) == UUID(answer["ResponseMetadata"]["RequestId"])
     assert (made.standing.principal, made.standing.action) == (f"{IAM}root", "iam:CreateUser")
     assert made.standing.context["aws:sourceip"] == "192.0.2.7"
@@ -57,14 +57,14 @@ def test_a_change_is_there_with_who_made_it_and_what_it_concerns(clients: Identi
     assert moved.use.contexts[0]["sha256"] == sha256(clients.disk.read("credentials.sealed") or b"").hex()
 
 
-def test_it_has_no_secrets_and_no_policies(clients: IdentityClients) -> None:
+def test_the_audit_trail_contains_no_secrets_or_policies(clients: IdentityClients) -> None:
     """Only the ids of access keys, and the names of what was changed."""
-    root = clients.client("iam")
+    root = clients.make_client("iam")
     root.create_user(UserName="bob")
     key = root.create_access_key(UserName="bob")["AccessKey"]
-    root.put_user_policy(UserName="bob", PolicyName="sign", PolicyDocument=json.dumps(SIGN))
+    root.put_user_policy(UserName="bob", PolicyName="sign", PolicyDocument=json.dumps(SIGN_POLICY))
     root.update_access_key(UserName="bob", AccessKeyId=key["AccessKeyId"], Status="Inactive")
-    _, with_key, with_policy, without_key = entries(clients)
+    _, with_key, with_policy, without_key = read_entries(clients)
     assert with_key.use.contexts[1] == {"accessKeys": f"{key['AccessKeyId']} created"}
     assert with_policy.use.contexts[1] == {"policies": "sign created"}
     assert without_key.use.contexts[1] == {"accessKeys": f"{key['AccessKeyId']} deactivated"}
@@ -73,23 +73,23 @@ def test_it_has_no_secrets_and_no_policies(clients: IdentityClients) -> None:
     assert b"kms:Sign" not in whole
 
 
-def test_sessions_and_refusals_are_there_and_reads_are_not(clients: IdentityClients) -> None:
+def test_sessions_and_denials_are_recorded_but_reads_are_not(clients: IdentityClients) -> None:
     """Whoever is refused has tried something. Strangers leave no trace, because they could fill the disk."""
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "sts:AssumeRole"}}
-    clients.client("iam").create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))
-    eve = clients.user("eve", {"Statement": {"Effect": "Allow", "Action": "sts:*", "Resource": "*"}})
-    before = len(entries(clients))
+    clients.make_client("iam").create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))
+    eve = clients.create_user_with_client("eve", {"Statement": {"Effect": "Allow", "Action": "sts:*", "Resource": "*"}})
+    before = len(read_entries(clients))
     with pytest.raises(ClientError):
         eve.create_access_key(UserName="root")
-    key = clients.client("iam").list_access_keys(UserName="eve")["AccessKeyMetadata"][0]["AccessKeyId"]
+    key = clients.make_client("iam").list_access_keys(UserName="eve")["AccessKeyMetadata"][0]["AccessKeyId"]
     secret = next(one.secret.decode() for user in clients.credentials.identities for one in user.keys if one.id == key)
-    sts = clients.client("sts", (key, secret))
+    sts = clients.make_client("sts", (key, secret))
     session = sts.assume_role(RoleArn=f"{IAM}role/app", RoleSessionName="web")["Credentials"]
     with pytest.raises(ClientError):
-        clients.client("sts", (key, "wrong")).get_caller_identity()
+        clients.make_client("sts", (key, "wrong")).get_caller_identity()
     with pytest.raises(ClientError, match="NoSuchEntity"):
-        clients.client("iam").get_user(UserName="nobody")
-    refused, taken = entries(clients)[before:]
+        clients.make_client("iam").get_user(UserName="nobody")
+    refused, taken = read_entries(clients)[before:]
     assert (refused.use.code, refused.keys) == ("AccessDenied", (f"{IAM}user/root",))
     assert (taken.standing.action, taken.standing.principal, taken.keys) == (
         "sts:AssumeRole",
@@ -100,35 +100,37 @@ def test_sessions_and_refusals_are_there_and_reads_are_not(clients: IdentityClie
 
 
 def test_a_session_of_a_user_is_recorded_with_its_access_key(clients: IdentityClients) -> None:
-    clients.client("iam").create_user(UserName="eve")
-    key = clients.client("iam").create_access_key(UserName="eve")["AccessKey"]
-    session = clients.client("sts", (key["AccessKeyId"], key["SecretAccessKey"])).get_session_token()["Credentials"]
-    event = entries(clients)[-1]
+    clients.make_client("iam").create_user(UserName="eve")
+    key = clients.make_client("iam").create_access_key(UserName="eve")["AccessKey"]
+    session = clients.make_client("sts", (key["AccessKeyId"], key["SecretAccessKey"])).get_session_token()[
+        "Credentials"
+    ]
+    event = read_entries(clients)[-1]
     assert (event.standing.action, event.keys) == ("sts:GetSessionToken", (f"{IAM}user/eve",))
     details = event.use.contexts[0]
     assert (details["accessKeyId"], details["origin"]) == (session["AccessKeyId"], key["AccessKeyId"])
 
 
-def test_without_room_for_the_trail_nothing_is_changed(clients: IdentityClients) -> None:
+def test_nothing_is_changed_without_space_for_the_audit_trail(clients: IdentityClients) -> None:
     """Neither a user nor a session is made. Reading goes on, and the rest as soon as there is room."""
-    root = clients.client("iam")
+    root = clients.make_client("iam")
     root.create_user(UserName="bob")
     clients.log.is_broken = True
     before = clients.disk.read("credentials.sealed")
     with pytest.raises(ClientError) as caught:
         root.create_user(UserName="ben")
-    assert (status(caught), clients.disk.read("credentials.sealed")) == (503, before)
+    assert (get_http_status(caught), clients.disk.read("credentials.sealed")) == (503, before)
     assert root.get_user(UserName="bob")["User"]["UserName"] == "bob"
     clients.log.is_broken = False
     root.create_user(UserName="ben")
-    *_, attempt, change = entries(clients)  # what a failing disk took may be there, but no register came of it
+    *_, attempt, change = read_entries(clients)  # what a failing disk took may be there, but no register came of it
     digest = sha256(clients.disk.read("credentials.sealed") or b"").hex()
     assert [one.use.contexts[0]["sha256"] == digest for one in (attempt, change)] == [False, True]
 
 
-def test_a_trail_that_somebody_changed_gets_no_more(clients: IdentityClients) -> None:
+def test_nothing_is_appended_to_a_tampered_audit_trail(clients: IdentityClients) -> None:
     """It is evidence. No identities are changed until an operator has moved it."""
-    root = clients.client("iam")
+    root = clients.make_client("iam")
     root.create_user(UserName="bob")
     clients.log.files[1][200] ^= 1
     with pytest.raises(NotWrittenDown, match=r"was modified|cannot be read"):
@@ -145,7 +147,7 @@ def test_the_service_and_commands_write_one_trail() -> None:
     assert (reader.signed, len(found), reader.part) == (7, 7, 1)
 
 
-def test_a_process_that_died_while_it_wrote_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_audit_trail_survives_a_crash_during_a_write(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next one goes on after the last whole block, in another part. Large parts end, too."""
     log = MemoryLog()
     service, command = make_memory_trail(log), make_memory_trail(log)
@@ -172,7 +174,7 @@ class CountingLog(MemoryLog):
         super().append(content)
 
 
-def test_acts_at_the_same_time_are_written_together() -> None:
+def test_concurrent_audit_events_are_written_together() -> None:
     """And if that fails, each one knows."""
     log = CountingLog()
     queue = AuditEventQueue(make_memory_trail(log))
@@ -192,7 +194,7 @@ def test_acts_at_the_same_time_are_written_together() -> None:
     asyncio.run(script())
 
 
-def test_the_register_knows_how_far_the_trail_went(clients: IdentityClients) -> None:
+def test_the_identity_store_records_the_position_of_the_audit_trail(clients: IdentityClients) -> None:
     """So a trail that was cut off shows, even on another host. A command's changes of keys are in it too."""
     trail, dice = make_memory_trail(clients.log), SeededRandomness(1, "command")
     for _ in range(2):

@@ -25,15 +25,15 @@ from keystead.services.authentication.issuer_keys import (
     IssuerKeyRefresher,
 )
 from tests.simulators.loop import simulate
-from tests.simulators.web_tokens import key_set
+from tests.simulators.web_tokens import make_key_set
 
 URL = "https://issuer.example"
-FETCHED = Issuer(name="issuer.example", url=URL, audiences=("keys",), keys=(), is_fetched=True)
+ISSUER_WITH_FETCHED_KEYS = Issuer(name="issuer.example", url=URL, audiences=("keys",), keys=(), is_fetched=True)
 
 
-def keys(number: int) -> tuple[IssuerKey, ...]:
+def make_issuer_keys(number: int) -> tuple[IssuerKey, ...]:
     """Return the keys of an issuer that uses this one."""
-    return parse_key_set(json.dumps(key_set(number)).encode())
+    return parse_key_set(json.dumps(make_key_set(number)).encode())
 
 
 class Provider:
@@ -46,8 +46,14 @@ class Provider:
         """Raised by the next attempts."""
         self.fetched = 0
         self.unusable_keys: list[dict[str, str]] = []
-        given = replace(FETCHED, name="given.example", url="https://given.example", keys=keys(3), is_fetched=False)
-        self.issuers = put_issuer(put_issuer((), given), FETCHED)
+        given = replace(
+            ISSUER_WITH_FETCHED_KEYS,
+            name="given.example",
+            url="https://given.example",
+            keys=make_issuer_keys(3),
+            is_fetched=False,
+        )
+        self.issuers = put_issuer(put_issuer((), given), ISSUER_WITH_FETCHED_KEYS)
         self.told: list[str] = []
         self.followed = IssuerKeyRefresher(lambda: self.issuers, self.fetch, self.store, self.told.append)
 
@@ -58,19 +64,19 @@ class Provider:
         await asyncio.sleep(1)
         if self.failures:
             raise self.failures.pop(0)
-        return json.dumps({"keys": [*key_set(self.key)["keys"], *self.unusable_keys]}).encode()
+        return json.dumps({"keys": [*make_key_set(self.key)["keys"], *self.unusable_keys]}).encode()
 
     async def store(self, url: str, found: tuple[IssuerKey, ...]) -> None:
         """Change the register."""
         self.issuers = apply_fetched_keys(self.issuers, url, found)
 
     @property
-    def known(self) -> tuple[IssuerKey, ...]:
+    def stored_keys(self) -> tuple[IssuerKey, ...]:
         """The keys in the register."""
         (one,) = [issuer.keys for issuer in self.issuers if issuer.is_fetched]
         return one
 
-    def during(self, script: Callable[[], Awaitable[None]]) -> None:
+    def run_with_refresh(self, script: Callable[[], Awaitable[None]]) -> None:
         """Run a script while keys are kept up to date."""
 
         async def both() -> None:
@@ -87,18 +93,18 @@ def test_keys_are_fetched_again_after_a_while() -> None:
 
     async def script() -> None:
         await asyncio.sleep(2)
-        assert provider.known == keys(1)
+        assert provider.stored_keys == make_issuer_keys(1)
         provider.key = 2
         await asyncio.sleep(REFRESH_INTERVAL_SECONDS - 10)
-        assert provider.known == keys(1)
+        assert provider.stored_keys == make_issuer_keys(1)
         await asyncio.sleep(20)
-        assert provider.known == keys(2)
+        assert provider.stored_keys == make_issuer_keys(2)
         assert provider.fetched == 2
 
-    provider.during(script)
+    provider.run_with_refresh(script)
 
 
-def test_a_token_with_a_new_key_has_it_fetched() -> None:
+def test_a_token_with_a_new_key_triggers_a_fetch() -> None:
     """But whoever sends tokens with invented keys has the issuer asked rarely."""
     provider = Provider()
 
@@ -106,16 +112,16 @@ def test_a_token_with_a_new_key_has_it_fetched() -> None:
         await asyncio.sleep(2)
         provider.key = 2
         assert await asyncio.gather(*(provider.followed.refresh_on_demand(URL) for _ in range(3))) == [True, True, True]
-        assert provider.known == keys(2)
+        assert provider.stored_keys == make_issuer_keys(2)
         assert not await provider.followed.refresh_on_demand(URL)
         assert provider.fetched == 2
         await asyncio.sleep(MIN_ON_DEMAND_INTERVAL_SECONDS)
         assert await provider.followed.refresh_on_demand(URL)
 
-    provider.during(script)
+    provider.run_with_refresh(script)
 
 
-def test_few_requests_wait_for_keys() -> None:
+def test_the_number_of_requests_waiting_for_keys_is_limited() -> None:
     """Others must not wait for a slow issuer, because strangers sent tokens with invented keys."""
     provider = Provider()
 
@@ -128,10 +134,10 @@ def test_few_requests_wait_for_keys() -> None:
         assert found.count(True) == MAX_REQUESTS_AWAITING_DOWNLOAD
         assert [type(one) for one in found if one is not True] == [PeerUnavailable] * 2
 
-    provider.during(script)
+    provider.run_with_refresh(script)
 
 
-def test_a_failure_changes_nothing_and_is_repeated() -> None:
+def test_a_failed_fetch_changes_nothing_and_is_retried() -> None:
     """Whether the issuer cannot be reached, or another host was faster to change the register."""
     provider = Provider()
     provider.failures = [PeerUnavailable("it is away"), ConflictError("another host was faster")]
@@ -140,11 +146,11 @@ def test_a_failure_changes_nothing_and_is_repeated() -> None:
         for _ in range(2):
             with pytest.raises(PeerUnavailable):
                 await provider.followed.refresh_on_demand(URL)
-        assert provider.known == ()
+        assert provider.stored_keys == ()
         await asyncio.sleep(2 * RETRY_INTERVAL_SECONDS + 4)
-        assert provider.known == keys(1)
+        assert provider.stored_keys == make_issuer_keys(1)
 
-    provider.during(script)
+    provider.run_with_refresh(script)
     assert provider.told == [f"{URL}: it is away", f"{URL}: another host was faster"]
 
 
@@ -154,15 +160,17 @@ def test_an_issuer_that_is_registered_again_gets_its_keys_soon() -> None:
 
     async def script() -> None:
         await asyncio.sleep(2)
-        provider.issuers = put_issuer(remove_issuer(provider.issuers, FETCHED.name), FETCHED)
-        assert provider.known == ()
+        provider.issuers = put_issuer(
+            remove_issuer(provider.issuers, ISSUER_WITH_FETCHED_KEYS.name), ISSUER_WITH_FETCHED_KEYS
+        )
+        assert provider.stored_keys == ()
         await asyncio.sleep(RETRY_INTERVAL_SECONDS + 2)
-        assert provider.known == keys(1)
+        assert provider.stored_keys == make_issuer_keys(1)
 
-    provider.during(script)
+    provider.run_with_refresh(script)
 
 
-def test_keys_that_an_operator_gave_stay() -> None:
+def test_keys_configured_by_an_operator_are_not_replaced() -> None:
     """No token has them fetched."""
     provider = Provider()
 
@@ -171,8 +179,8 @@ def test_keys_that_an_operator_gave_stay() -> None:
         assert not await provider.followed.refresh_on_demand("https://given.example")
         assert not await provider.followed.refresh_on_demand("https://unknown.example")
 
-    provider.during(script)
-    assert provider.issuers[0].keys == keys(3)
+    provider.run_with_refresh(script)
+    assert provider.issuers[0].keys == make_issuer_keys(3)
 
 
 def test_the_cause_of_a_failure_is_reported_until_a_fetch_succeeds() -> None:
@@ -185,7 +193,7 @@ def test_the_cause_of_a_failure_is_reported_until_a_fetch_succeeds() -> None:
         await asyncio.sleep(RETRY_INTERVAL_SECONDS)
         assert list(provider.followed.list_download_problems()) == []
 
-    provider.during(script)
+    provider.run_with_refresh(script)
 
 
 def test_skipped_keys_are_named_or_counted() -> None:
@@ -198,4 +206,4 @@ def test_skipped_keys_are_named_or_counted() -> None:
         assert [text.partition(":")[0] for text in named] == [f"key enc-{number}" for number in range(10)]
         assert others == "2 more of its keys"
 
-    provider.during(script)
+    provider.run_with_refresh(script)

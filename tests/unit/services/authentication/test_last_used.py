@@ -14,7 +14,12 @@ from keystead.persistence.shared_last_uses import read_credential_usage_times, r
 from keystead.services.authentication.last_use_store import FILE_NAME, LastUsedTimeSynchronizer
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.unit.services.authentication.test_authenticator import FRONT_END, authenticator_of, signed, vouchers
+from tests.unit.services.authentication.test_authenticator import (
+    FRONT_END,
+    make_authenticator,
+    make_proof_keys,
+    make_signed_request,
+)
 from tests.unit.services.authentication.test_storage_requests import Service
 
 USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDAADA", keys=(LongTermKey("ONE", b""), LongTermKey("TWO", b"")))
@@ -22,12 +27,12 @@ USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDAADA", keys=(LongTermKey
 
 def test_iam_reports_the_use_of_an_access_key_even_if_the_request_was_denied() -> None:
     clients = IdentityClients()
-    user, root = clients.user("ada"), clients.client("iam")
+    user, root = clients.create_user_with_client("ada"), clients.make_client("iam")
     (key,) = root.list_access_keys(UserName="ada")["AccessKeyMetadata"]
     unused = root.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"]
     assert unused == {"ServiceName": "N/A", "Region": "N/A"}
     with pytest.raises(user.exceptions.ClientError, match="SignatureDoesNotMatch"):
-        clients.client("iam", (key["AccessKeyId"], "wrong")).list_users()
+        clients.make_client("iam", (key["AccessKeyId"], "wrong")).list_users()
     assert root.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"] == unused
     with pytest.raises(user.exceptions.ClientError, match="AccessDenied"):
         user.list_users()
@@ -37,26 +42,26 @@ def test_iam_reports_the_use_of_an_access_key_even_if_the_request_was_denied() -
 
 def test_iam_reports_the_use_of_a_role() -> None:
     clients = IdentityClients()
-    root = clients.client("iam")
+    root = clients.make_client("iam")
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "sts:AssumeRole"}}
     arn = root.create_role(RoleName="batch", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"] == {}
-    clients.client("sts", clients.session(arn, name="nightly")).get_caller_identity()
+    clients.make_client("sts", clients.make_session_credentials(arn, name="nightly")).get_caller_identity()
     assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"].keys() == {"LastUsedDate", "Region"}
 
 
 def test_requests_for_keys_count() -> None:
-    authenticator, credentials = authenticator_of()
-    request, now = signed(credentials)
-    authenticator.authenticate(request, FRONT_END, vouchers(), now)
+    authenticator, credentials = make_authenticator()
+    request, now = make_signed_request(credentials)
+    authenticator.authenticate(request, FRONT_END, make_proof_keys(), now)
     use = authenticator.last_uses.uses[credentials.access_key]
     assert (use.time, use.service) == (now, "kms")
 
 
 def test_requests_for_objects_count() -> None:
     service = Service()
-    user = service.user("reader")
-    service.refused("GET", "/bucket/key", user)
+    user = service.create_user("reader")
+    service.expect_denied("GET", "/bucket/key", user)
     assert service.authorizer._last_uses.uses[user.access_key] == LastUse(service.now, "s3", "us-east-1")  # noqa: SLF001
 
 

@@ -16,33 +16,33 @@ from keystead.services.authentication.session_tokens import seal_session
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 from tests.unit.services.authentication.joined_services import Database, Domain, Host, Wire
 
-DICE = SeededRandomness(5, "old disk")
+RANDOMNESS = SeededRandomness(5, "old disk")
 ACCOUNT = AccountId("111122223333")
 ROOT, ALICE, APP = root_arn(ACCOUNT), f"arn:aws:iam::{ACCOUNT}:user/alice", f"arn:aws:iam::{ACCOUNT}:role/app"
 IDS = {ROOT: ACCOUNT, ALICE: "AIDAALICE", APP: "AROAAPP"}
 HOUR, YEAR = 3_600_000, 31_536_000_000
 
 
-def service_of(*, version):
+def make_store(*, version):
     """Return a service with a root user, a user and a role, whose register this or an earlier version made."""
-    disk = MemoryDisk(DICE)
+    disk = MemoryDisk(RANDOMNESS)
     identities = tuple(Identity(arn, unique_id) for arn, unique_id in IDS.items())
     if version == "0.2":
-        SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, DICE).save(msgpack.encode(identities))
-        return CredentialStore(disk, DICE)
-    store = CredentialStore(disk, DICE)
+        SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, RANDOMNESS).save(msgpack.encode(identities))
+        return CredentialStore(disk, RANDOMNESS)
+    store = CredentialStore(disk, RANDOMNESS)
     store.replace_identities(identities)
     return store
 
 
-def session_of(arn, issued, **members):
+def make_session(arn, issued, **members):
     """Return a session that lasts an hour."""
-    key = AccessKey(f"ASIA{DICE.generate_bytes(6).hex().upper()}", b"chosen by its maker")
+    key = AccessKey(f"ASIA{RANDOMNESS.generate_bytes(6).hex().upper()}", b"chosen by its maker")
     fields = {"issued": issued, "expires": issued + HOUR, "name": "web" if arn == APP else "", **members}
     return StsSession(key=key, arn=arn, unique_id=IDS[arn], **fields)
 
 
-def works(store, session, token, now=DEFAULT_TIME_MS):
+def is_session_accepted(store, session, token, now=DEFAULT_TIME_MS):
     """Whether a request with the session's credentials is accepted."""
     try:
         return SignatureVerifier(store).find_credential(session.key.id, token.encode(), now) is not None
@@ -50,66 +50,66 @@ def works(store, session, token, now=DEFAULT_TIME_MS):
         return False
 
 
-def made_with(keys, session):
+def forge_session_token(keys, session):
     """Return the token that somebody makes with a copy of the service's keys."""
-    return seal_session(session, keys, DICE)
+    return seal_session(session, keys, RANDOMNESS)
 
 
-def stored_by(store):
+def read_stored_content(store):
     """Return all that the register contains, as whoever has a copy of the disk reads it."""
     return store.current
 
 
-def keys_of(store):
+def get_session_keys(store):
     """Return the keys of sessions."""
-    return stored_by(store).session_keys
+    return read_stored_content(store).session_keys
 
 
 @pytest.mark.parametrize("version", ["0.2", "now"])
-def test_a_former_key_makes_no_session_that_lasts(version):
+def test_a_replaced_key_cannot_forge_new_or_long_lived_sessions(version):
     """None of a root user, none with a second factor, none from now on, and none that is longer than sessions are."""
-    store = service_of(version=version)
-    found, true = keys_of(store), session_of(ROOT, DEFAULT_TIME_MS, second_factor=True)
-    assert works(store, true, made_with(found, true))
+    store = make_store(version=version)
+    found, true = get_session_keys(store), make_session(ROOT, DEFAULT_TIME_MS, second_factor=True)
+    assert is_session_accepted(store, true, forge_session_token(found, true))
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     for false in (
         true,
-        session_of(ROOT, DEFAULT_TIME_MS),
-        session_of(ROOT, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 10 * YEAR, second_factor=True),
-        session_of(ALICE, DEFAULT_TIME_MS, second_factor=True),
-        session_of(ALICE, DEFAULT_TIME_MS + 1),
-        session_of(ALICE, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + YEAR),
-        session_of(APP, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 13 * HOUR),
+        make_session(ROOT, DEFAULT_TIME_MS),
+        make_session(ROOT, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 10 * YEAR, second_factor=True),
+        make_session(ALICE, DEFAULT_TIME_MS, second_factor=True),
+        make_session(ALICE, DEFAULT_TIME_MS + 1),
+        make_session(ALICE, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + YEAR),
+        make_session(APP, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 13 * HOUR),
     ):
-        assert not works(store, false, made_with(found, false), false.issued)
-    assert works(store, true, made_with(keys_of(store), true))
+        assert not is_session_accepted(store, false, forge_session_token(found, false), false.issued)
+    assert is_session_accepted(store, true, forge_session_token(get_session_keys(store), true))
 
 
 @pytest.mark.parametrize("version", ["0.2", "now"])
-def test_sessions_last_until_they_end_or_are_ended(version):
+def test_sessions_last_until_they_expire_or_are_revoked(version):
     """Those of users and roles survive a replacement, and a second one."""
-    store = service_of(version=version)
+    store = make_store(version=version)
     sessions = [
         (one, store.create_session_token(one))
-        for one in (session_of(ALICE, DEFAULT_TIME_MS), session_of(APP, DEFAULT_TIME_MS))
+        for one in (make_session(ALICE, DEFAULT_TIME_MS), make_session(APP, DEFAULT_TIME_MS))
     ]
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS + 1)
     store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + 2)
-    assert all(works(store, *one, DEFAULT_TIME_MS + 3) for one in sessions)
-    assert not any(works(store, *one, DEFAULT_TIME_MS + HOUR) for one in sessions)
+    assert all(is_session_accepted(store, *one, DEFAULT_TIME_MS + 3) for one in sessions)
+    assert not any(is_session_accepted(store, *one, DEFAULT_TIME_MS + HOUR) for one in sessions)
     store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + 3, revoke_sessions=True)
-    assert not any(works(store, *one, DEFAULT_TIME_MS + 4) for one in sessions)
+    assert not any(is_session_accepted(store, *one, DEFAULT_TIME_MS + 4) for one in sessions)
 
 
-def test_a_key_that_opens_no_session_any_more_is_forgotten():
+def test_a_replaced_key_is_deleted_once_its_sessions_have_expired():
     """With the next replacement after 36 hours."""
-    store = service_of(version="now")
+    store = make_store(version="now")
     for passed, left in ((0, 2), (1, 3), (37, 2)):
         store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + passed * HOUR)
-        assert len(keys_of(store)) == left
+        assert len(get_session_keys(store)) == left
 
 
-def test_the_key_of_sessions_is_replaced_each_month():
+def test_the_session_sealing_key_is_replaced_each_month():
     """Nobody notices: all sessions go on, those with a second factor too. Then the former one ends."""
     host = Host("a", Domain(), Database(), Wire())
     host.domain.set_operators(host.person)
@@ -118,16 +118,16 @@ def test_the_key_of_sessions_is_replaced_each_month():
     month = 720 * HOUR
     host.follow(now=DEFAULT_TIME_MS)
     host.follow(now=DEFAULT_TIME_MS + month - 1)
-    assert [key.generation for key in keys_of(host.credentials)] == [1]
-    strong = session_of(
+    assert [key.generation for key in get_session_keys(host.credentials)] == [1]
+    strong = make_session(
         ALICE, DEFAULT_TIME_MS + month - 1, second_factor=True, expires=DEFAULT_TIME_MS + month + 35 * HOUR
     )
     token = host.credentials.create_session_token(strong)
     host.follow(now=DEFAULT_TIME_MS + month)
-    assert [key.generation for key in keys_of(host.credentials)] == [2, 1]
-    assert works(host.credentials, strong, token, DEFAULT_TIME_MS + month + 34 * HOUR)
+    assert [key.generation for key in get_session_keys(host.credentials)] == [2, 1]
+    assert is_session_accepted(host.credentials, strong, token, DEFAULT_TIME_MS + month + 34 * HOUR)
     host.follow(now=DEFAULT_TIME_MS + month + 36 * HOUR)
-    assert [key.generation for key in keys_of(host.credentials)] == [2]
+    assert [key.generation for key in get_session_keys(host.credentials)] == [2]
 
 
 def test_a_removed_service_replaces_no_key():
@@ -137,29 +137,29 @@ def test_a_removed_service_replaces_no_key():
     host.start().follow(now=DEFAULT_TIME_MS)
     host.domain.set_operators()
     host.follow(now=DEFAULT_TIME_MS + 9_000 * HOUR)
-    assert [key.generation for key in keys_of(host.credentials)] == [1]
+    assert [key.generation for key in get_session_keys(host.credentials)] == [1]
 
 
-def test_ended_sessions_stay_ended_on_other_hosts_and_after_a_restart():
+def test_revoked_sessions_stay_revoked_on_other_hosts_and_after_a_restart():
     """As soon as they have the register."""
-    store = service_of(version="now")
-    session = session_of(APP, DEFAULT_TIME_MS)
+    store = make_store(version="now")
+    session = make_session(APP, DEFAULT_TIME_MS)
     token = store.create_session_token(session)
-    other = CredentialStore(vars(store.file)["_disk"], DICE)
-    assert works(other, session, token, DEFAULT_TIME_MS)
+    other = CredentialStore(vars(store.file)["_disk"], RANDOMNESS)
+    assert is_session_accepted(other, session, token, DEFAULT_TIME_MS)
     store.revoke_sessions("AROAAPP", DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS + 1)
     other.refresh()
-    assert not any(works(one, session, token, DEFAULT_TIME_MS + 1) for one in (store, other))
-    later = session_of(APP, DEFAULT_TIME_MS + 1)
-    assert works(other, later, store.create_session_token(later), DEFAULT_TIME_MS + 1)
+    assert not any(is_session_accepted(one, session, token, DEFAULT_TIME_MS + 1) for one in (store, other))
+    later = make_session(APP, DEFAULT_TIME_MS + 1)
+    assert is_session_accepted(other, later, store.create_session_token(later), DEFAULT_TIME_MS + 1)
 
 
 def test_each_key_can_be_replaced_alone():
     """The others stay as they are. A register of version 0.2 has one key for everything, and gets them all."""
-    store = service_of(version="now")
+    store = make_store(version="now")
 
     def present():
-        stored = stored_by(store)
+        stored = read_stored_content(store)
         return [bytes(store.file.key.view), stored.session_keys[0].secret, stored.bucket_keys[0].secret]
 
     for number, purpose in enumerate(
@@ -170,39 +170,41 @@ def test_each_key_can_be_replaced_alone():
         assert [one != other for one, other in zip(before, present(), strict=True)] == [
             place == number for place in range(3)
         ]
-    old = service_of(version="0.2")
+    old = make_store(version="0.2")
     only = bytes(old.file.key.view)
-    assert {key.secret for key in (*stored_by(old).session_keys, *stored_by(old).bucket_keys)} == {only}
+    assert {key.secret for key in (*read_stored_content(old).session_keys, *read_stored_content(old).bucket_keys)} == {
+        only
+    }
     old.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS)
     assert only not in (
         bytes(old.file.key.view),
-        stored_by(old).session_keys[0].secret,
-        stored_by(old).bucket_keys[0].secret,
+        read_stored_content(old).session_keys[0].secret,
+        read_stored_content(old).bucket_keys[0].secret,
     )
 
 
 def test_what_was_revoked_stays_revoked_after_a_replacement():
     """Access keys that are left work as before, also after a restart."""
-    store = service_of(version="0.2")
+    store = make_store(version="0.2")
     kept, gone = store.generate_access_key("AKIA"), store.generate_access_key("AKIA")
     store.replace_identities(add_access_key(add_access_key(store.identities, ALICE, kept), ALICE, gone))
     store.replace_identities(put_identity(store.identities, Identity(ROOT, ACCOUNT)))
     store.replace_identities(remove_access_key(store.identities, gone.id))
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    for one in (store, CredentialStore(vars(store.file)["_disk"], DICE)):
+    for one in (store, CredentialStore(vars(store.file)["_disk"], RANDOMNESS)):
         assert one.find(kept.id, None) is not None
         assert one.find(gone.id, None) is None
 
 
 def test_sessions_cannot_be_made_in_advance():
     """A session that begins in an hour is refused until then, whoever made it."""
-    store = service_of(version="now")
-    later = session_of(ALICE, DEFAULT_TIME_MS + HOUR)
+    store = make_store(version="now")
+    later = make_session(ALICE, DEFAULT_TIME_MS + HOUR)
     token = store.create_session_token(later)
-    assert not works(store, later, token)
-    assert works(store, later, token, DEFAULT_TIME_MS + HOUR - 300_000)
+    assert not is_session_accepted(store, later, token)
+    assert is_session_accepted(store, later, token, DEFAULT_TIME_MS + HOUR - 300_000)
 
 
-def test_keys_are_not_shown():
+def test_the_repr_of_a_sealing_key_hides_the_secret():
     """A printed key has only its generation."""
     assert repr(SealingKey(7, bytes(32))) == "SealingKey(7)"

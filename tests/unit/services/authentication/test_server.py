@@ -11,29 +11,29 @@ NEAR, FAR = Region("eu-central-1"), Region("us-east-1")
 
 
 @dataclass
-class Sessions:
+class FakeSessionKeeper:
     """Where the session of one region is."""
 
     current_session: Session | None = None
 
 
-def test_each_region_has_the_voucher_of_its_session() -> None:
+def test_each_region_has_the_proof_key_of_its_session() -> None:
     """In a place that never changes, and none while there is no session; a session's proof key is derived once."""
-    domain = ModuleDomain(1).with_key()
-    near, far = Sessions(), Sessions(domain.session("voucher"))
+    domain = ModuleDomain(1).install_domain_key()
+    near, far = FakeSessionKeeper(), FakeSessionKeeper(domain.negotiate_session("voucher"))
     vouching = CachingMacKeyProvider({NEAR: near, FAR: far})
     assert set(vouching.get_proof_keys()) == {FAR}
     first = vouching.get_proof_keys()[FAR]
     assert far.current_session is not None
     assert (first.index, vouching.get_session_tokens()) == (1, (b"", far.current_session.operator_key_token))
-    near.current_session = domain.session("voucher")
+    near.current_session = domain.negotiate_session("voucher")
     assert vouching.get_proof_keys()[FAR] is first
     assert vouching.get_proof_keys()[NEAR].index == 0
     assert vouching.get_session_tokens() == (
         near.current_session.operator_key_token,
         far.current_session.operator_key_token,
     )
-    far.current_session = domain.session("voucher")
+    far.current_session = domain.negotiate_session("voucher")
     assert vouching.get_proof_keys()[FAR] is not first
     near.current_session = None
     assert set(vouching.get_proof_keys()) == {FAR}

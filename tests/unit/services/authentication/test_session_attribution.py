@@ -11,7 +11,7 @@ from keystead.identifiers import OperatorId
 from tests.simulators.identity_clients import ACCOUNT
 from tests.simulators.identity_trail import read_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
-from tests.unit.core.audit.test_events import told
+from tests.unit.core.audit.test_events import render_audit_event
 from tests.unit.services.authentication.test_web_identity import ARN, GITHUB, SUBJECT, World
 
 NEXT_ROLE = f"arn:aws:iam::{ACCOUNT}:role/next"
@@ -32,7 +32,7 @@ def record_key_use(world, key):
     claims = CallerClaims(
         holder.principal, ACCOUNT, "eu-central-1", "Decrypt", OperatorId(bytes(16)), {**holder.context}, holder.attached
     )
-    return told(
+    return render_audit_event(
         RecordBlock(DEFAULT_TIME_MS, (encode_audited_claims(claims),), (), (AuditRecord(bytes(16), 0, (), (), ""),))
     )
 
@@ -40,8 +40,8 @@ def record_key_use(world, key):
 def test_key_events_show_the_verified_subject_through_a_chain():
     world = World()
     create_next_role(world, ARN)
-    first = read_key(world.take())
-    sts = world.client("sts", first)
+    first = read_key(world.assume_role())
+    sts = world.make_client("sts", first)
     second = read_key(sts.assume_role(RoleArn=NEXT_ROLE, RoleSessionName="colleague", SourceIdentity="ada"))
     for key in (first, second):
         context = record_key_use(world, key)["userIdentity"]["sessionContext"]
@@ -54,7 +54,7 @@ def test_both_trails_describe_a_session_of_a_user():
     user = world.iam.create_user(UserName="ada")["User"]
     create_next_role(world, user["Arn"])
     key = world.iam.create_access_key(UserName="ada")["AccessKey"]
-    response = world.client("sts", (key["AccessKeyId"], key["SecretAccessKey"])).assume_role(
+    response = world.make_client("sts", (key["AccessKeyId"], key["SecretAccessKey"])).assume_role(
         RoleArn=NEXT_ROLE, RoleSessionName="bob", Tags=[{"Key": "team", "Value": "pay"}], TransitiveTagKeys=["team"]
     )
     assert record_key_use(world, read_key(response))["additionalEventData"]["sessionOrigin"] == user["UserId"]
@@ -69,7 +69,7 @@ def test_both_trails_describe_a_session_of_a_user():
     }
 
 
-def test_the_identity_trail_says_whose_sessions_were_ended():
+def test_the_identity_trail_records_whose_sessions_were_revoked():
     store = World().credentials
     for name, shown in ((find_identity(store.identities, ARN).unique_id, ARN), (f"{GITHUB}|ada", f"{GITHUB}|ada")):
         before = store.current

@@ -20,7 +20,7 @@ class World:
 
     def __init__(self, **options: Any) -> None:
         self.clients = IdentityClients(**options)
-        self.iam = self.clients.client("iam")
+        self.iam = self.clients.make_client("iam")
         self.key = self.create_user("alice")
         trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": ALICE}, "Action": "sts:AssumeRole"}}
         self.iam.create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust), MaxSessionDuration=7200)
@@ -31,13 +31,15 @@ class World:
         return key["AccessKeyId"], key["SecretAccessKey"]
 
     def get_session(self, key: tuple[str, ...] = (), **parameters: object) -> tuple[str, str, str]:
-        return to_key(self.clients.client("sts", key or self.key, check=False).get_session_token(**parameters))
+        return extract_key(
+            self.clients.make_client("sts", key or self.key, check=False).get_session_token(**parameters)
+        )
 
     def find_credential(self, session: tuple[str, str, str]) -> Any:
         return self.clients.credentials.find(session[0], session[2].encode())
 
 
-def to_key(response: dict[str, Any]) -> tuple[str, str, str]:
+def extract_key(response: dict[str, Any]) -> tuple[str, str, str]:
     credentials = response["Credentials"]
     return credentials["AccessKeyId"], credentials["SecretAccessKey"], credentials["SessionToken"]
 
@@ -56,7 +58,7 @@ def world() -> World:
 @pytest.mark.parametrize(("requested", "seconds"), [({}, 43_200), ({"DurationSeconds": 129_600}, 129_600)])
 def test_a_user_without_permissions_gets_a_session(world: World, requested: dict[str, int], seconds: int) -> None:
     session = world.get_session(**requested)
-    assert world.clients.client("sts", session).get_caller_identity()["Arn"] == ALICE
+    assert world.clients.make_client("sts", session).get_caller_identity()["Arn"] == ALICE
     credential = world.find_credential(session)
     assert credential.expires - credential.valid_from == seconds * 1000
     assert credential.holder.context["aws:multifactorauthpresent"] == "false"
@@ -78,7 +80,10 @@ def test_mfa_and_invalid_durations_are_rejected(world: World, parameters: dict[s
 
 
 def test_root_users_and_sessions_get_no_session(world: World) -> None:
-    operator_sessions = world.clients.session(ALICE, second_factor=True), world.clients.session(ROLE, name="web")
+    operator_sessions = (
+        world.clients.make_session_credentials(ALICE, second_factor=True),
+        world.clients.make_session_credentials(ROLE, name="web"),
+    )
     for key in (world.clients.root, world.get_session(), *operator_sessions):
         assert get_error_code(world.get_session, key) == "AccessDenied"
 
@@ -86,7 +91,7 @@ def test_root_users_and_sessions_get_no_session(world: World) -> None:
 def test_a_session_cannot_call_iam_or_lock_the_identity_store(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     everything = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
     world.iam.put_user_policy(UserName="alice", PolicyName="all", PolicyDocument=json.dumps(everything))
-    iam = world.clients.client("iam", world.get_session())
+    iam = world.clients.make_client("iam", world.get_session())
     monkeypatch.setattr(world.clients.requests, "_lock_store", None)  # using it would be an InternalFailure
     assert get_error_code(iam.list_users) == "InvalidClientTokenId"
     assert get_error_code(iam.create_access_key, UserName="alice") == "InvalidClientTokenId"
@@ -95,8 +100,8 @@ def test_a_session_cannot_call_iam_or_lock_the_identity_store(world: World, monk
 @pytest.mark.parametrize("cause", ["deactivation", "deletion", "revoked user", "revoked key"])
 def test_a_session_and_the_roles_that_it_assumed_end_together(world: World, cause: str) -> None:
     session = world.get_session()
-    assume_role = world.clients.client("sts", session).assume_role
-    role_session = to_key(assume_role(RoleArn=ROLE, RoleSessionName="web", DurationSeconds=7200))
+    assume_role = world.clients.make_client("sts", session).assume_role
+    role_session = extract_key(assume_role(RoleArn=ROLE, RoleSessionName="web", DurationSeconds=7200))
     assert None not in map(world.find_credential, (session, role_session))
     store, key = world.clients.credentials, {"UserName": "alice", "AccessKeyId": world.key[0]}
     if cause == "deactivation":
@@ -112,7 +117,7 @@ def test_a_session_and_the_roles_that_it_assumed_end_together(world: World, caus
 
 def test_each_user_has_its_own_quota() -> None:
     world = World(limiter=RequestLimiter({USER_SESSIONS_QUOTA: DEFAULT_RATES[USER_SESSIONS_QUOTA]}, lambda: 0.0))
-    sts = world.clients.client("sts", world.key)
+    sts = world.clients.make_client("sts", world.key)
     for _ in range(60):
         sts.get_session_token()
     assert get_error_code(sts.get_session_token) == "Throttling"

@@ -22,37 +22,37 @@ class Hosts:
         first.credentials.create_root(ACCOUNT)
         first.follow()
         self.key = first.register_ben()
-        asyncio.run(first.look())
+        asyncio.run(first.synchronize())
         for host in self.all[1:]:
             asyncio.run(host.join("a"))
 
-    def look(self, *hosts):
+    def poll(self, *hosts):
         """Have each host look at the database and ask all others."""
         for host in hosts or self.all:
-            asyncio.run(host.look(*[one.name for one in self.all if one is not host]))
+            asyncio.run(host.synchronize(*[one.name for one in self.all if one is not host]))
 
-    def knowing(self):
+    def list_accepting_hosts(self):
         """Return the names of the hosts that accept ben's access key."""
-        return [host.name for host in self.all if host.knows(self.key)]
+        return [host.name for host in self.all if host.has_access_key(self.key)]
 
 
-def test_a_database_that_shows_an_old_register_withholds_no_revocation():
+def test_a_database_with_an_old_store_cannot_hide_a_revocation():
     """Other hosts learn of it from each other; the old register is refused, reported and replaced."""
     hosts = Hosts()
     first, second, _ = hosts.all
     hosts.database.shown = hosts.database.row
-    assert hosts.knowing() == ["a", "b", "c"]
+    assert hosts.list_accepting_hosts() == ["a", "b", "c"]
     first.revoke(hosts.key)
-    hosts.look()
-    assert hosts.knowing() == []
+    hosts.poll()
+    assert hosts.list_accepting_hosts() == []
     assert first.sharing.rollback_count
-    hosts.look()
+    hosts.poll()
     assert second.sharing.rollback_count
     assert "older identity store" in second.problems[0]
     hosts.database.shown = None
-    hosts.look()
+    hosts.poll()
     went_back = [host.sharing.rollback_count for host in hosts.all]
-    hosts.look()
+    hosts.poll()
     assert [host.sharing.rollback_count for host in hosts.all] == went_back
     assert hosts.database.row[1] == first.credentials.file.ciphertext
 
@@ -66,9 +66,9 @@ def test_a_host_that_joins_takes_nothing_from_the_database():
     hosts.domain.set_operators(*[one.person for one in hosts.all], late.person)
     hosts.all[0].follow()
     asyncio.run(late.join("a"))
-    assert not late.knows(hosts.key)
-    asyncio.run(late.look())
-    assert not late.knows(hosts.key)
+    assert not late.has_access_key(hosts.key)
+    asyncio.run(late.synchronize())
+    assert not late.has_access_key(hosts.key)
 
 
 def test_hosts_follow_a_replaced_key():
@@ -77,28 +77,28 @@ def test_hosts_follow_a_replaced_key():
     first, second, third = hosts.all
     for _ in range(3):
         first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-        asyncio.run(second.look())
-        assert second.knows(hosts.key)  # with the register that it has, until another host gives the key
-        hosts.look()
+        asyncio.run(second.synchronize())
+        assert second.has_access_key(hosts.key)  # with the register that it has, until another host gives the key
+        hosts.poll()
         assert len({host.credentials.file.ciphertext for host in hosts.all}) == 1
-        assert hosts.knowing() == ["a", "b", "c"]
+        assert hosts.list_accepting_hosts() == ["a", "b", "c"]
     third.revoke(hosts.key)
-    hosts.look()
-    assert hosts.knowing() == []
+    hosts.poll()
+    assert hosts.list_accepting_hosts() == []
     assert not any(host.problems for host in hosts.all)
 
 
-def test_a_host_that_leaves_cannot_read_or_write_what_comes_after():
+def test_a_removed_host_cannot_read_or_write_later_stores():
     """The keys are replaced by whoever hears of it first. What it stores in the database is refused."""
     hosts = Hosts()
     first, second, gone = hosts.all
-    hosts.look()
+    hosts.poll()
     hosts.domain.set_operators(first.person, second.person)
     assert not gone.follow()  # nobody would get its keys
     assert second.follow()
     assert not second.follow()
     hosts.all = [first, second]
-    hosts.look()
+    hosts.poll()
     assert not first.follow()  # it knows already
     with pytest.raises(UnknownSealingKey):
         gone.credentials.file.unseal(hosts.database.row[1])
@@ -106,15 +106,15 @@ def test_a_host_that_leaves_cannot_read_or_write_what_comes_after():
     gone.revoke(hosts.key)
     forged = gone.credentials.file.seal(gone.credentials.file.read(), 1_000)
     hosts.database.row = (1_000, forged)
-    hosts.look()
-    assert hosts.knowing() == ["a", "b"]
+    hosts.poll()
+    assert hosts.list_accepting_hosts() == ["a", "b"]
     for _ in range(30):
-        asyncio.run(second.look())
+        asyncio.run(second.synchronize())
     assert "reinstate" in second.problems[0]
     assert second.sharing.lacks_key
 
 
-def test_a_service_behind_the_domain_removes_nobody():
+def test_a_service_with_an_outdated_domain_removes_no_host():
     """Nor does it take a removed one for a new one."""
     hosts = Hosts()
     first, second, third = hosts.all

@@ -20,12 +20,12 @@ from keystead.services.authentication.credentials import CredentialStore, Snapsh
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.server import ClientConnection
 from tests.simulators.identity_trail import make_memory_trail
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
-from tests.unit.services.authentication.test_authenticator import ACCOUNT, REGION, signed, vouchers
-from tests.unit.services.authentication.test_identity_requests import signed_request
+from tests.unit.services.authentication.test_authenticator import ACCOUNT, REGION, make_proof_keys, make_signed_request
+from tests.unit.services.authentication.test_identity_requests import make_signed_identity_request
 
-DICE = SeededRandomness(1, "signing thread")
+RANDOMNESS = SeededRandomness(1, "signing thread")
 IAM = f"arn:aws:iam::{ACCOUNT}:"
 TRUST = json.dumps({"Statement": {"Effect": "Allow", "Principal": {"AWS": f"{IAM}user/user0"}, "Action": "sts:*"}})
 
@@ -34,7 +34,7 @@ class WatchedDisk(MemoryDisk):
     """Notes which threads read it."""
 
     def __init__(self):
-        super().__init__(DICE)
+        super().__init__(RANDOMNESS)
         self.readers = set()
 
     def read(self, name):
@@ -50,7 +50,7 @@ class Service:
 
     def __init__(self, users):
         self.disk = WatchedDisk()
-        self.command = CredentialStore(self.disk, DICE)
+        self.command = CredentialStore(self.disk, RANDOMNESS)
         self.root = self.command.create_root(ACCOUNT)
         keys = [LongTermKey(f"AKIA{number:016}", b"secret") for number in range(users)]
         identities = [Identity(f"{IAM}user/user{n}", f"AIDA{n:A>17}", keys=(key,)) for n, key in enumerate(keys)]
@@ -59,15 +59,15 @@ class Service:
         self.command.replace_identities((*self.command.identities, role))
         self.user = keys[0].id, "secret"
         cache = SnapshotCache()
-        self.credentials = CredentialStore(self.disk, DICE, cache, self.disk.read_stamp)
-        self.authenticator = Authenticator(self.credentials, frozenset({REGION}), DICE)
+        self.credentials = CredentialStore(self.disk, RANDOMNESS, cache, self.disk.read_stamp)
+        self.authenticator = Authenticator(self.credentials, frozenset({REGION}), RANDOMNESS)
         self.requests = IdentityRequestHandler(
             self.credentials,
             self.authenticator.signature_verifier,
             frozenset({REGION}),
-            lambda witness: lock_for_change(self.disk, DICE, "", witness, cache),
+            lambda witness: lock_for_change(self.disk, RANDOMNESS, "", witness, cache),
             make_memory_trail(),
-            DICE,
+            RANDOMNESS,
             lambda *_: None,
         )
 
@@ -88,7 +88,9 @@ def count_executed_lines(service):
             ("iam", "Action=ListRoles", service.root),
             ("sts", f"Action=AssumeRole&RoleArn={quote(IAM)}role/app&RoleSessionName=job", service.user),
         ):
-            assert (await service.requests.handle(signed_request(kind, body, key), DEFAULT_TIME_MS)).status == 200
+            assert (
+                await service.requests.handle(make_signed_identity_request(kind, body, key), DEFAULT_TIME_MS)
+            ).status == 200
         assert service.credentials.find("AKIAUNKNOWN", None) is None
 
     service.disk.readers.clear()
@@ -126,7 +128,7 @@ def count_lines_of_changes(service):
             "Action=DeleteUser&UserName=ada",
         ):
             assert (
-                await service.requests.handle(signed_request("iam", body, service.root), DEFAULT_TIME_MS)
+                await service.requests.handle(make_signed_identity_request("iam", body, service.root), DEFAULT_TIME_MS)
             ).status == 200
 
     previous = threading.gettrace()
@@ -145,12 +147,12 @@ def test_a_change_runs_no_python_code_for_unchanged_users():
 
 
 def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
-    service, front_end = Service(1), person("front end", Permission.SERVE)
-    old, now = signed(Credentials(*service.root))
-    new, _ = signed(Credentials(*service.command.create_root(ACCOUNT)))
+    service, front_end = Service(1), make_person("front end", Permission.SERVE)
+    old, now = make_signed_request(Credentials(*service.root))
+    new, _ = make_signed_request(Credentials(*service.command.create_root(ACCOUNT)))
     state = SimpleNamespace(find_operator=lambda _id: front_end.operator)
-    vouching = SimpleNamespace(get_proof_keys=vouchers, get_session_tokens=tuple)
-    parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), DICE]
+    vouching = SimpleNamespace(get_proof_keys=make_proof_keys, get_session_tokens=tuple)
+    parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), RANDOMNESS]
     connection = ClientConnection(*parts)
 
     async def send_batches():

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from keystead.core.identities.principals import Identity, put_identity
 from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET
 from keystead.core.protocols.authentication import RequestDenial, S3AuthorizationSuccess
-from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, allow
+from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, make_policy
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
-DENY_ALL = json.dumps(allow("s3:*", BUCKET_AND_OBJECTS, "Deny", Principal="*")).encode()
+DENY_ALL = json.dumps(make_policy("s3:*", BUCKET_AND_OBJECTS, "Deny", Principal="*")).encode()
 
 
 @pytest.fixture
@@ -22,27 +22,27 @@ def service() -> Service:
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 def test_a_bucket_policy_cannot_keep_the_owners_root_user_from_that_policy(service: Service, method: str) -> None:
-    administrator = service.user("administrator", allow("*", "*"))
-    locked = {"record": service.permitted("PUT", "/bucket?policy=", body=DENY_ALL).record, "body": DENY_ALL}
-    service.permitted(method, "/bucket?policy=", OWNER, **locked)
-    assert service.refused(method, "/bucket?tagging=", OWNER, **locked) == "AccessDenied"
+    administrator = service.create_user("administrator", make_policy("*", "*"))
+    locked = {"record": service.expect_allowed("PUT", "/bucket?policy=", body=DENY_ALL).record, "body": DENY_ALL}
+    service.expect_allowed(method, "/bucket?policy=", OWNER, **locked)
+    assert service.expect_denied(method, "/bucket?tagging=", OWNER, **locked) == "AccessDenied"
     for other in (administrator, STRANGER):
-        assert service.refused(method, "/bucket?policy=", other, **locked) == "AccessDenied"
+        assert service.expect_denied(method, "/bucket?policy=", other, **locked) == "AccessDenied"
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 def test_a_service_control_policy_can_keep_root_from_the_bucket_policy(service: Service, method: str) -> None:
-    record = service.permitted("PUT", "/bucket?policy=", body=DENY_ALL).record
-    limits = (json.dumps(allow("*", "*")), json.dumps(allow("s3:*BucketPolicy", "*", "Deny")))
+    record = service.expect_allowed("PUT", "/bucket?policy=", body=DENY_ALL).record
+    limits = (json.dumps(make_policy("*", "*")), json.dumps(make_policy("s3:*BucketPolicy", "*", "Deny")))
     register = service.credentials.identities
     service.credentials.replace_identities(put_identity(register, replace(register[0], policies=limits)))
-    assert service.refused(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
+    assert service.expect_denied(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
 
 
 def put_policy(service: Service, **statement: object) -> S3AuthorizationSuccess | RequestDenial:
     """Return the verdict on a new bucket policy of one statement."""
     body = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Principal": "*"} | statement}
-    return service.ask("PUT", "/bucket?policy=", body=json.dumps(body).encode())
+    return service.authorize("PUT", "/bucket?policy=", body=json.dumps(body).encode())
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_a_bucket_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(serv
     service.credentials.replace_identities(put_identity(service.credentials.identities, Identity(arn, unique_id)))
     for name in (arn, unique_id):
         record = put_policy(service, Principal={"AWS": name}, Action="s3:*", Resource="*").record
-        shown = service.permitted("GET", "/bucket?policy=", record=record).content
+        shown = service.expect_allowed("GET", "/bucket?policy=", record=record).content
         assert json.loads(shown)["Statement"]["Principal"] == {"AWS": name}
 
 
@@ -83,27 +83,32 @@ def test_a_bucket_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(serv
 def test_only_callers_who_may_list_learn_that_an_object_is_missing(
     service: Service, method: str, target: str, headers: dict[str, str]
 ) -> None:
-    objects = allow("s3:*", "arn:aws:s3:::bucket/*")
+    objects = make_policy("s3:*", "arn:aws:s3:::bucket/*")
 
     def listing(prefix: str) -> object:
-        return allow("s3:ListBucket", "arn:aws:s3:::bucket", Condition={"StringLike": {"s3:prefix": prefix}})
+        return make_policy("s3:ListBucket", "arn:aws:s3:::bucket", Condition={"StringLike": {"s3:prefix": prefix}})
 
     cases = [((), CALLER_MAY_NOT_LIST_BUCKET), ((listing("b/*"),), CALLER_MAY_NOT_LIST_BUCKET), ((listing("a/*"),), "")]
-    for number, (policies, content) in enumerate([*cases, ((allow("s3:ListBucket", "*"),), "")]):
-        user = service.user(f"user-{number}", objects, *policies)
-        assert service.permitted(method, target, user, headers=headers, source_record=service.record).content == content
+    for number, (policies, content) in enumerate([*cases, ((make_policy("s3:ListBucket", "*"),), "")]):
+        user = service.create_user(f"user-{number}", objects, *policies)
+        assert (
+            service.expect_allowed(method, target, user, headers=headers, source_record=service.record).content
+            == content
+        )
 
 
 @pytest.mark.parametrize("resource", ["*", "arn:aws:s3:::*"])
 def test_statements_on_all_buckets_apply_to_their_list(service: Service, resource: str) -> None:
-    service.permitted("GET", "/", service.user("allowed", allow("s3:ListAllMyBuckets", resource)), record=b"")
-    denied = service.user("denied", allow("*", "*"), allow("s3:ListAllMyBuckets", resource, "Deny"))
-    assert service.refused("GET", "/", denied, record=b"") == "AccessDenied"
+    service.expect_allowed(
+        "GET", "/", service.create_user("allowed", make_policy("s3:ListAllMyBuckets", resource)), record=b""
+    )
+    denied = service.create_user("denied", make_policy("*", "*"), make_policy("s3:ListAllMyBuckets", resource, "Deny"))
+    assert service.expect_denied("GET", "/", denied, record=b"") == "AccessDenied"
 
 
 @pytest.mark.parametrize("action", ["s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning"])
 def test_a_deny_of_object_lock_or_versioning_applies_to_new_buckets(service: Service, action: str) -> None:
-    user = service.user("maker", allow("*", "*"), allow(action, "*", "Deny"))
-    service.permitted("PUT", "/new", user, record=b"")
+    user = service.create_user("maker", make_policy("*", "*"), make_policy(action, "*", "Deny"))
+    service.expect_allowed("PUT", "/new", user, record=b"")
     locked = {"x-amz-bucket-object-lock-enabled": "true"}
-    assert service.refused("PUT", "/new", user, headers=locked, record=b"") == "AccessDenied"
+    assert service.expect_denied("PUT", "/new", user, headers=locked, record=b"") == "AccessDenied"

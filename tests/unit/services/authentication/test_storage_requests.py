@@ -33,9 +33,9 @@ OWNER, STRANGER = AccountId("111111111111"), AccountId("222222222222")
 REGION = "us-east-1"
 STORAGE = OperatorId(b"storage service!")
 PROOF_KEY = bytes(range(32))
-VOUCHERS = {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"token", 0)}
+PROOF_KEYS = {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"token", 0)}
 _BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
-ATTRIBUTES = "x-amz-object-attributes"
+ATTRIBUTES_HEADER = "x-amz-object-attributes"
 DATA_KEY = StoredDataKey(version=1, has_parts=False, region=REGION, account=AccountId("333333333333"), encrypted=_BLOB)
 ARN = "arn:aws:s3:::bucket/a/key"
 
@@ -56,9 +56,9 @@ class Service:
             randomness,
             format_level=lambda: self.level,
         )
-        self.record = self.permitted("PUT", "/bucket").record
+        self.record = self.expect_allowed("PUT", "/bucket").record
 
-    def user(self, name, *policies):
+    def create_user(self, name, *policies):
         """Register a user of the owner's account, and return its credentials."""
         arn = f"arn:aws:iam::{OWNER}:user/{name}"
         key = self.credentials.generate_access_key("AKIA")
@@ -67,7 +67,7 @@ class Service:
         self.credentials.replace_identities(register)
         return Credentials(key.id, key.secret.decode())
 
-    def ask(
+    def authorize(
         self, method, target, caller=OWNER, *, body=b"", headers=None, region=REGION, late=0, signed_chunk=None, **found
     ):
         """Return the verdict on a signed request, which comes ``late`` by some milliseconds."""
@@ -91,25 +91,25 @@ class Service:
             **found,
         )
         if signed_chunk is not None:
-            asked = replace(asked, chunks=self.chunk(credentials, given["x-amz-date"], signed_chunk))
-        return self.authorizer.authorize(asked, STORAGE, VOUCHERS, self.now + late)
+            asked = replace(asked, chunks=self.make_signed_chunk(credentials, given["x-amz-date"], signed_chunk))
+        return self.authorizer.authorize(asked, STORAGE, PROOF_KEYS, self.now + late)
 
-    def chunk(self, credentials, timestamp, content):
+    def make_signed_chunk(self, credentials, timestamp, content):
         """Return a signed chunk of a body."""
         scope, previous, digest = f"{timestamp[:8]}/{REGION}/s3/aws4_request", "0" * 64, sha256(content)
         parts = ("AWS4-HMAC-SHA256-PAYLOAD", timestamp, scope, previous, sha256().hexdigest(), digest.hexdigest())
         key = derive_signing_key(credentials.secret_key.encode(), timestamp[:8], REGION, "s3")
         return SignedChunks(previous, (digest.digest(),), key.compute_tag("\n".join(parts).encode()).hex())
 
-    def permitted(self, *asked, **found):
+    def expect_allowed(self, *asked, **found):
         """Return a verdict that permits the request."""
-        verdict = self.ask(*asked, **found)
+        verdict = self.authorize(*asked, **found)
         assert isinstance(verdict, S3AuthorizationSuccess), verdict
         return verdict
 
-    def refused(self, *asked, **found):
+    def expect_denied(self, *asked, **found):
         """Return the code of a verdict that refuses the request."""
-        verdict = self.ask(*asked, **found)
+        verdict = self.authorize(*asked, **found)
         assert isinstance(verdict, RequestDenial), verdict
         return verdict.code
 
@@ -120,16 +120,16 @@ def service():
     return Service()
 
 
-def test_a_region_that_is_not_served_is_corrected(service):
+def test_the_error_for_an_unserved_region_names_the_expected_region(service):
     """Clients sign again for the one that the error names."""
     for target, record in (("/", b""), ("/bucket/a/key", service.record)):
-        refused = service.ask("GET", target, region="US", record=record)
+        refused = service.authorize("GET", target, region="US", record=record)
         assert extract_expected_region(ServiceError(refused.code, refused.message)) == REGION
 
 
-def test_what_follows_from_a_request_is_proven_and_nothing_else(service):
+def test_only_the_kms_requests_that_an_s3_request_needs_get_proofs(service):
     """The proof names the customer, the service that acts for him, and his signed request."""
-    (request,) = service.permitted("GET", "/bucket/a/key", data_keys=(DATA_KEY,)).key_requests
+    (request,) = service.expect_allowed("GET", "/bucket/a/key", data_keys=(DATA_KEY,)).key_requests
     claims = verify_proof(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
     assert (claims.action, claims.principal) == ("Decrypt", f"arn:aws:iam::{OWNER}:root")
     assert claims.context["kms:viaservice"] == "s3.us-east-1.amazonaws.com"
@@ -147,51 +147,59 @@ def test_what_follows_from_a_request_is_proven_and_nothing_else(service):
         ("POST", "/bucket/a/key?rewrap=", {}, {"data_keys": (DATA_KEY,)}, ["ReEncrypt"]),
         ("HEAD", "/bucket/a/key", {}, {"data_keys": (DATA_KEY,)}, []),
         ("HEAD", "/bucket/a/key?partNumber=1", {}, {"data_keys": (DATA_KEY,)}, ["Decrypt"]),
-        ("GET", "/bucket/a/key?attributes=", {ATTRIBUTES: "ETag"}, {"data_keys": (DATA_KEY,)}, []),
-        ("GET", "/bucket/a/key?attributes=", {ATTRIBUTES: "ObjectParts"}, {"data_keys": (DATA_KEY,)}, ["Decrypt"]),
+        ("GET", "/bucket/a/key?attributes=", {ATTRIBUTES_HEADER: "ETag"}, {"data_keys": (DATA_KEY,)}, []),
+        (
+            "GET",
+            "/bucket/a/key?attributes=",
+            {ATTRIBUTES_HEADER: "ObjectParts"},
+            {"data_keys": (DATA_KEY,)},
+            ["Decrypt"],
+        ),
         ("GET", "/bucket/a/key", {}, {}, []),
         ("DELETE", "/bucket/a/key", {}, {}, []),
         ("GET", "/bucket?list-type=2", {}, {}, []),
     ],
 )
-def test_each_request_needs_certain_keys(service, method, target, headers, found, actions):
+def test_each_s3_request_leads_to_the_expected_kms_actions(service, method, target, headers, found, actions):
     """Those that read no content need none."""
-    verdict = service.permitted(method, target, headers=headers, source_record=service.record, **found)
+    verdict = service.expect_allowed(method, target, headers=headers, source_record=service.record, **found)
     assert [one.action for one in verdict.key_requests] == actions
 
 
-def test_who_copies_tags_may_read_and_write_them(service):
+def test_copying_tags_needs_permission_to_read_and_write_them(service):
     """A source without tags needs neither permission."""
-    plain = allow("s3:GetObject", "*"), allow("s3:PutObject", "*"), allow("kms:*", "*")
+    plain = make_policy("s3:GetObject", "*"), make_policy("s3:PutObject", "*"), make_policy("kms:*", "*")
     asked = {"headers": {"x-amz-copy-source": "bucket/old"}, "source_record": service.record, "data_keys": (DATA_KEY,)}
-    some = service.user("copier", *plain, allow("s3:GetObjectTagging", "*"))
-    service.permitted("PUT", "/bucket/a/key", some, **asked)
-    assert service.refused("PUT", "/bucket/a/key", some, copies_tags=True, **asked) == "AccessDenied"
-    both = service.user("tagger", *plain, allow("s3:GetObjectTagging", "*"), allow("s3:PutObjectTagging", "*"))
-    service.permitted("PUT", "/bucket/a/key", both, copies_tags=True, **asked)
+    some = service.create_user("copier", *plain, make_policy("s3:GetObjectTagging", "*"))
+    service.expect_allowed("PUT", "/bucket/a/key", some, **asked)
+    assert service.expect_denied("PUT", "/bucket/a/key", some, copies_tags=True, **asked) == "AccessDenied"
+    both = service.create_user(
+        "tagger", *plain, make_policy("s3:GetObjectTagging", "*"), make_policy("s3:PutObjectTagging", "*")
+    )
+    service.expect_allowed("PUT", "/bucket/a/key", both, copies_tags=True, **asked)
 
 
-def test_who_asks_for_attributes_may_read_the_object(service):
+def test_getting_attributes_needs_permission_to_read_the_object(service):
     """As in Amazon S3."""
-    asked = {"headers": {ATTRIBUTES: "ETag"}}
-    some = service.user("auditor", allow("s3:GetObjectAttributes", "*"))
-    assert service.refused("GET", "/bucket/a/key?attributes=", some, **asked) == "AccessDenied"
-    both = service.user("reader", allow("s3:GetObjectAttributes", "*"), allow("s3:GetObject", "*"))
-    service.permitted("GET", "/bucket/a/key?attributes=", both, **asked)
-    assert service.refused("GET", "/bucket/a/key?attributes=&versionId=7", both, **asked) == "AccessDenied"
+    asked = {"headers": {ATTRIBUTES_HEADER: "ETag"}}
+    some = service.create_user("auditor", make_policy("s3:GetObjectAttributes", "*"))
+    assert service.expect_denied("GET", "/bucket/a/key?attributes=", some, **asked) == "AccessDenied"
+    both = service.create_user("reader", make_policy("s3:GetObjectAttributes", "*"), make_policy("s3:GetObject", "*"))
+    service.expect_allowed("GET", "/bucket/a/key?attributes=", both, **asked)
+    assert service.expect_denied("GET", "/bucket/a/key?attributes=&versionId=7", both, **asked) == "AccessDenied"
 
 
-def test_a_captured_storage_service_cannot_choose_what_is_decrypted(service):
+def test_a_compromised_storage_service_cannot_choose_what_is_decrypted(service):
     """Neither a second data key, nor one for a request that stores."""
-    assert service.refused("GET", "/bucket/a/key", data_keys=(DATA_KEY, DATA_KEY)) == "InvalidRequest"
-    assert service.refused("PUT", "/bucket/a/key", data_keys=(DATA_KEY,)) == "InvalidRequest"
+    assert service.expect_denied("GET", "/bucket/a/key", data_keys=(DATA_KEY, DATA_KEY)) == "InvalidRequest"
+    assert service.expect_denied("PUT", "/bucket/a/key", data_keys=(DATA_KEY,)) == "InvalidRequest"
 
 
-def test_the_key_of_an_object_is_that_of_the_request_or_of_the_bucket(service):
+def test_the_kms_key_of_an_object_comes_from_the_request_or_the_bucket(service):
     """A record cannot bring in a key of another account."""
 
     def key_of(**asked):
-        return json.loads(service.permitted("PUT", "/bucket/a/key", **asked).key_requests[0].body)["KeyId"]
+        return json.loads(service.expect_allowed("PUT", "/bucket/a/key", **asked).key_requests[0].body)["KeyId"]
 
     assert key_of() == f"arn:aws:kms:us-east-1:{OWNER}:alias/aws/s3"
     own = "arn:aws:kms:us-east-1:333333333333:alias/theirs"
@@ -199,18 +207,18 @@ def test_the_key_of_an_object_is_that_of_the_request_or_of_the_bucket(service):
     rule = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms"
     rule += "</SSEAlgorithm><KMSMasterKeyID>{}</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule>"
     rule += "</ServerSideEncryptionConfiguration>"
-    assert service.refused("PUT", "/bucket?encryption=", body=rule.format(own).encode()) == "InvalidArgument"
-    changed = service.permitted("PUT", "/bucket?encryption=", body=rule.format("alias/mine").encode())
+    assert service.expect_denied("PUT", "/bucket?encryption=", body=rule.format(own).encode()) == "InvalidArgument"
+    changed = service.expect_allowed("PUT", "/bucket?encryption=", body=rule.format("alias/mine").encode())
     assert key_of(record=changed.record) == f"arn:aws:kms:us-east-1:{OWNER}:alias/mine"
     missing = {"record": changed.record, "needs_default_key": True}
-    assert service.refused("PUT", "/bucket/a/key", **missing) == "NotFoundException"
+    assert service.expect_denied("PUT", "/bucket/a/key", **missing) == "NotFoundException"
 
 
-def test_a_data_key_keeps_its_key_when_it_is_encrypted_again(service):
+def test_a_rewrapped_data_key_keeps_its_kms_key(service):
     """Unless the request names another one."""
 
     def key_of(**headers):
-        (request,) = service.permitted(
+        (request,) = service.expect_allowed(
             "POST", "/bucket/a/key?rewrap=", headers=headers, data_keys=(DATA_KEY,)
         ).key_requests
         return json.loads(request.body)["DestinationKeyId"]
@@ -219,10 +227,10 @@ def test_a_data_key_keeps_its_key_when_it_is_encrypted_again(service):
     assert key_of(**{"x-amz-server-side-encryption-aws-kms-key-id": "alias/new"}) == "alias/new"
 
 
-def test_the_default_key_is_made_in_the_name_of_its_owner(service):
+def test_the_default_key_is_created_on_behalf_of_its_owner(service):
     """Whoever stores the first object; with a policy for the storage service alone."""
-    user = service.user("writer", allow("s3:PutObject", "*"))
-    (request,) = service.permitted("PUT", "/bucket/a/key", user, needs_default_key=True).key_requests
+    user = service.create_user("writer", make_policy("s3:PutObject", "*"))
+    (request,) = service.expect_allowed("PUT", "/bucket/a/key", user, needs_default_key=True).key_requests
     claims = verify_proof(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
     assert (claims.principal, claims.action, request.account) == (
         f"arn:aws:iam::{OWNER}:root",
@@ -233,7 +241,7 @@ def test_the_default_key_is_made_in_the_name_of_its_owner(service):
     assert claims.is_made_via_service
 
 
-def allow(action, resource, effect="Allow", **more):
+def make_policy(action, resource, effect="Allow", **more):
     """Return a policy of one statement, with ``more`` elements."""
     statement = {"Effect": effect, "Action": action, "Resource": resource} | more
     return {"Version": "2012-10-17", "Statement": [statement]}
@@ -242,66 +250,66 @@ def allow(action, resource, effect="Allow", **more):
 @pytest.mark.parametrize("action", ["s3:*", "s3:UpdateObjectEncryption"])
 def test_denying_s3_actions_stops_a_rewrap(service, action):
     """Allowing its own action is still enough."""
-    rewrap, permission = ("POST", "/bucket/a/key?rewrap="), allow("keystead:RewrapObject", "*")
-    user = service.user("rewrapper", permission)
-    assert service.permitted(*rewrap, user, data_keys=(DATA_KEY,)).key_requests
-    policy = json.dumps(allow(action, "arn:aws:s3:::bucket/*", "Deny", Principal="*")).encode()
-    record = service.permitted("PUT", "/bucket?policy=", body=policy).record
-    assert service.refused(*rewrap, user, data_keys=(DATA_KEY,), record=record) == "AccessDenied"
-    denied = service.user("denied", permission, allow(action, "*", "Deny"))
-    assert service.refused(*rewrap, denied, data_keys=(DATA_KEY,)) == "AccessDenied"
+    rewrap, permission = ("POST", "/bucket/a/key?rewrap="), make_policy("keystead:RewrapObject", "*")
+    user = service.create_user("rewrapper", permission)
+    assert service.expect_allowed(*rewrap, user, data_keys=(DATA_KEY,)).key_requests
+    policy = json.dumps(make_policy(action, "arn:aws:s3:::bucket/*", "Deny", Principal="*")).encode()
+    record = service.expect_allowed("PUT", "/bucket?policy=", body=policy).record
+    assert service.expect_denied(*rewrap, user, data_keys=(DATA_KEY,), record=record) == "AccessDenied"
+    denied = service.create_user("denied", permission, make_policy(action, "*", "Deny"))
+    assert service.expect_denied(*rewrap, denied, data_keys=(DATA_KEY,)) == "AccessDenied"
 
 
 def test_headers_may_be_in_any_language(service):
     """Signed as the bytes that they are."""
-    assert service.permitted("PUT", "/bucket/a/key", headers={"x-amz-meta-name": "Às  9h,  voilà"})
+    assert service.expect_allowed("PUT", "/bucket/a/key", headers={"x-amz-meta-name": "Às  9h,  voilà"})
 
 
 def test_policies_decide_who_may_do_what(service):
     """Identity policies within the account; across accounts the bucket's policy too."""
-    reader = service.user("reader", allow("s3:GetObject", "arn:aws:s3:::bucket/a/*"))
-    assert service.permitted("GET", "/bucket/a/key", reader)
-    assert service.refused("GET", "/bucket/b", reader) == "AccessDenied"
-    assert service.refused("PUT", "/bucket/a/key", reader) == "AccessDenied"
-    assert service.refused("GET", "/bucket/a/key", STRANGER) == "AccessDenied"
-    policy = allow("s3:GetObject", "arn:aws:s3:::bucket/*", Principal={"AWS": STRANGER})
-    record = service.permitted("PUT", "/bucket?policy=", body=json.dumps(policy).encode()).record
-    assert service.permitted("GET", "/bucket/a/key", STRANGER, record=record)
-    assert service.refused("DELETE", "/bucket/a/key", STRANGER, record=record) == "AccessDenied"
+    reader = service.create_user("reader", make_policy("s3:GetObject", "arn:aws:s3:::bucket/a/*"))
+    assert service.expect_allowed("GET", "/bucket/a/key", reader)
+    assert service.expect_denied("GET", "/bucket/b", reader) == "AccessDenied"
+    assert service.expect_denied("PUT", "/bucket/a/key", reader) == "AccessDenied"
+    assert service.expect_denied("GET", "/bucket/a/key", STRANGER) == "AccessDenied"
+    policy = make_policy("s3:GetObject", "arn:aws:s3:::bucket/*", Principal={"AWS": STRANGER})
+    record = service.expect_allowed("PUT", "/bucket?policy=", body=json.dumps(policy).encode()).record
+    assert service.expect_allowed("GET", "/bucket/a/key", STRANGER, record=record)
+    assert service.expect_denied("DELETE", "/bucket/a/key", STRANGER, record=record) == "AccessDenied"
 
 
 def test_a_policy_can_deny_what_others_allow(service):
     """By the condition keys of Amazon S3. Those that requests do not have here are refused: they would not deny."""
 
     def put(condition):
-        body = allow("s3:*", "arn:aws:s3:::bucket/*", "Deny", Principal="*", Condition=condition)
-        return service.ask("PUT", "/bucket?policy=", body=json.dumps(body).encode())
+        body = make_policy("s3:*", "arn:aws:s3:::bucket/*", "Deny", Principal="*", Condition=condition)
+        return service.authorize("PUT", "/bucket?policy=", body=json.dumps(body).encode())
 
     verdict = put({"StringNotEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}})
-    assert service.refused("PUT", "/bucket/key", record=verdict.record) == "AccessDenied"
+    assert service.expect_denied("PUT", "/bucket/key", record=verdict.record) == "AccessDenied"
     headers = {"x-amz-server-side-encryption": "aws:kms"}
-    assert service.permitted("PUT", "/bucket/key", headers=headers, record=verdict.record)
+    assert service.expect_allowed("PUT", "/bucket/key", headers=headers, record=verdict.record)
     assert put({"StringEquals": {"s3:ExistingObjectTag/secret": "yes"}}).code == "MalformedPolicy"
 
 
-def test_policies_follow_people_and_not_names(service):
+def test_policies_refer_to_principals_by_unique_id_and_not_by_name(service):
     """They are shown with ARNs, and stored with unique ids."""
-    service.user("reader")
+    service.create_user("reader")
     arn = f"arn:aws:iam::{OWNER}:user/reader"
-    policy = json.dumps(allow("s3:GetObject", "arn:aws:s3:::bucket/*", Principal={"AWS": arn}))
-    record = service.permitted("PUT", "/bucket?policy=", body=policy.encode()).record
-    assert service.permitted("GET", "/bucket?policy=", record=record).content == policy
+    policy = json.dumps(make_policy("s3:GetObject", "arn:aws:s3:::bucket/*", Principal={"AWS": arn}))
+    record = service.expect_allowed("PUT", "/bucket?policy=", body=policy.encode()).record
+    assert service.expect_allowed("GET", "/bucket?policy=", record=record).content == policy
     stranger = policy.replace("reader", "nobody").encode()
-    assert service.refused("PUT", "/bucket?policy=", body=stranger) == "MalformedPolicy"
+    assert service.expect_denied("PUT", "/bucket?policy=", body=stranger) == "MalformedPolicy"
 
 
 def test_the_storage_service_cannot_change_a_policy_itself(service):
     """The customer signs the digest of what changes a record."""
-    policy = json.dumps(allow("s3:*", "arn:aws:s3:::bucket/*", Principal="*")).encode()
+    policy = json.dumps(make_policy("s3:*", "arn:aws:s3:::bucket/*", Principal="*")).encode()
     unsigned = {"x-amz-content-sha256": "UNSIGNED-PAYLOAD"}
     other = {"x-amz-content-sha256": sha256(b"other").hexdigest()}
     for headers in (unsigned, other):
-        verdict = ask_with_payload(service, policy, headers)
+        verdict = authorize_with_payload_hash(service, policy, headers)
         assert verdict.code in ("XAmzContentSHA256Mismatch", "SignatureDoesNotMatch")
 
 
@@ -311,12 +319,12 @@ def test_the_storage_service_cannot_move_a_new_bucket(service):
     bodies = [
         encode_document("CreateBucketConfiguration", {"LocationConstraint": one}) for one in (REGION, "eu-west-1")
     ]
-    here, elsewhere = (ask_with_payload(service, body, unsigned, "/new", "") for body in bodies)
+    here, elsewhere = (authorize_with_payload_hash(service, body, unsigned, "/new", "") for body in bodies)
     assert here.content == REGION
     assert elsewhere.code == "XAmzContentSHA256Mismatch"
 
 
-def ask_with_payload(service, body, headers, path="/bucket", query="policy="):
+def authorize_with_payload_hash(service, body, headers, path="/bucket", query="policy="):
     """Return the verdict on a request to change the policy, with another digest of its body in the signature."""
 
     class Other(S3SigV4Auth):
@@ -337,140 +345,149 @@ def ask_with_payload(service, body, headers, path="/bucket", query="policy="):
         record=service.record if path == "/bucket" else b"",
         body=body,
     )
-    return service.authorizer.authorize(asked, STORAGE, VOUCHERS, service.now)
+    return service.authorizer.authorize(asked, STORAGE, PROOF_KEYS, service.now)
 
 
-def test_a_record_is_that_of_its_bucket(service):
+def test_a_bucket_record_cannot_be_swapped_or_altered(service):
     """Neither the storage service nor the object store can swap or change one."""
-    assert service.refused("GET", "/other/key") == "InternalError"
-    assert service.refused("GET", "/bucket/key", record=service.record[:-1] + b"x") == "InternalError"
-    assert service.refused("GET", "/bucket/key", record=b"") == "NoSuchBucket"
+    assert service.expect_denied("GET", "/other/key") == "InternalError"
+    assert service.expect_denied("GET", "/bucket/key", record=service.record[:-1] + b"x") == "InternalError"
+    assert service.expect_denied("GET", "/bucket/key", record=b"") == "NoSuchBucket"
 
 
-def test_a_name_has_one_owner(service):
+def test_a_bucket_name_has_one_owner(service):
     """Whoever comes first."""
-    assert service.permitted("PUT", "/bucket").record == b""
-    assert service.refused("PUT", "/bucket", STRANGER) == "BucketAlreadyExists"
+    assert service.expect_allowed("PUT", "/bucket").record == b""
+    assert service.expect_denied("PUT", "/bucket", STRANGER) == "BucketAlreadyExists"
 
 
-def test_a_bucket_is_in_the_region_that_is_judged(service):
+def test_a_new_bucket_is_authorized_for_the_region_where_it_is_created(service):
     """Clients of us-east-1 can make it elsewhere, unless a policy keeps them from that region."""
     body = encode_document("CreateBucketConfiguration", {"LocationConstraint": "eu-west-1"})
-    made = service.permitted("PUT", "/new", body=body, record=b"")
+    made = service.expect_allowed("PUT", "/new", body=body, record=b"")
     assert (
         made.content
         == decrypt_bucket_record(made.record, "new", service.credentials.contents_without_identities.bucket_keys).region
         == "eu-west-1"
     )
     here = {"StringEquals": {"aws:RequestedRegion": REGION}}
-    user = service.user("regional", allow("s3:CreateBucket", "*", Condition=here))
-    assert service.permitted("PUT", "/new", user, record=b"").content == REGION
-    assert service.refused("PUT", "/new", user, body=body, record=b"") == "AccessDenied"
+    user = service.create_user("regional", make_policy("s3:CreateBucket", "*", Condition=here))
+    assert service.expect_allowed("PUT", "/new", user, record=b"").content == REGION
+    assert service.expect_denied("PUT", "/new", user, body=body, record=b"") == "AccessDenied"
 
 
 def test_tags_of_a_new_bucket_need_their_own_permission(service):
     body = encode_document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
-    user = service.user("maker", allow("s3:CreateBucket", "*"))
-    assert service.refused("PUT", "/new", user, body=body, record=b"") == "AccessDenied"
-    both = service.user("tagger", allow(["s3:CreateBucket", "s3:PutBucketTagging"], "*"))
-    assert service.permitted("PUT", "/new", both, body=body, record=b"").record
+    user = service.create_user("maker", make_policy("s3:CreateBucket", "*"))
+    assert service.expect_denied("PUT", "/new", user, body=body, record=b"") == "AccessDenied"
+    both = service.create_user("tagger", make_policy(["s3:CreateBucket", "s3:PutBucketTagging"], "*"))
+    assert service.expect_allowed("PUT", "/new", both, body=body, record=b"").record
 
 
 def test_a_version_needs_the_permission_of_its_object(service):
     """If it has none of its own: a denial holds for all versions."""
-    denied = allow("s3:PutObjectRetention", "*", "Deny")
-    keeper = service.user("keeper", allow("*", "*"), denied)
-    assert service.permitted("GET", "/bucket/a/key?retention=&versionId=7", keeper)
+    denied = make_policy("s3:PutObjectRetention", "*", "Deny")
+    keeper = service.create_user("keeper", make_policy("*", "*"), denied)
+    assert service.expect_allowed("GET", "/bucket/a/key?retention=&versionId=7", keeper)
     for target in ("/bucket/a/key?retention=", "/bucket/a/key?retention=&versionId=7"):
-        assert service.refused("PUT", target, keeper) == "AccessDenied"
+        assert service.expect_denied("PUT", target, keeper) == "AccessDenied"
 
 
-def test_a_captured_storage_service_cannot_choose_what_is_judged(service):
+def test_a_compromised_storage_service_cannot_choose_what_is_authorized(service):
     """Only a request to delete many names its objects elsewhere than in the path."""
-    reader = service.user("reader", allow("s3:GetObject", "arn:aws:s3:::bucket/a/*"))
+    reader = service.create_user("reader", make_policy("s3:GetObject", "arn:aws:s3:::bucket/a/*"))
     found = {"deleted": (("a/key", ""),), "data_keys": (DATA_KEY,)}
-    assert service.refused("GET", "/bucket/b", reader, **found) == "AccessDenied"
+    assert service.expect_denied("GET", "/bucket/b", reader, **found) == "AccessDenied"
 
 
 @pytest.mark.parametrize("header", ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"])
-def test_a_bucket_belongs_to_whom_the_client_expects(service, header):
+def test_the_expected_bucket_owner_is_checked(service, header):
     """Somebody else could have made one of this name, to read what is stored there."""
 
     def copied(owner):
         headers = {"x-amz-copy-source": "bucket/old", header: owner}
-        return service.ask("PUT", "/bucket/key", headers=headers, source_record=service.record, data_keys=(DATA_KEY,))
+        return service.authorize(
+            "PUT", "/bucket/key", headers=headers, source_record=service.record, data_keys=(DATA_KEY,)
+        )
 
     assert isinstance(copied(OWNER), S3AuthorizationSuccess)
     assert copied(STRANGER).code == "AccessDenied"
 
 
-def test_a_body_may_take_longer_than_its_request_is_valid(service):
+def test_a_body_may_still_arrive_after_its_request_has_expired(service):
     """Its chunks are verified, and nothing is granted with them."""
     hour = 3_600_000
-    assert service.refused("PUT", "/bucket/a/key", late=hour) == "RequestTimeTooSkewed"
-    assert not service.permitted("PUT", "/bucket/a/key", late=hour, signed_chunk=b"x").key_requests
-    assert not service.permitted("DELETE", "/bucket?policy=", late=hour, signed_chunk=b"x").record
-    assert service.refused("PUT", "/bucket/a/key", late=25 * hour, signed_chunk=b"x") == "RequestTimeTooSkewed"
+    assert service.expect_denied("PUT", "/bucket/a/key", late=hour) == "RequestTimeTooSkewed"
+    assert not service.expect_allowed("PUT", "/bucket/a/key", late=hour, signed_chunk=b"x").key_requests
+    assert not service.expect_allowed("DELETE", "/bucket?policy=", late=hour, signed_chunk=b"x").record
+    assert service.expect_denied("PUT", "/bucket/a/key", late=25 * hour, signed_chunk=b"x") == "RequestTimeTooSkewed"
 
 
-def test_deleting_many_needs_the_permission_for_each(service):
+def test_delete_objects_needs_permission_for_each_object(service):
     """And another one for versions."""
-    deleter = service.user("deleter", allow("s3:DeleteObject", "arn:aws:s3:::bucket/a/*"))
-    assert service.permitted("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("a/2", "")))
-    assert service.refused("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("b", ""))) == "AccessDenied"
-    assert service.refused("POST", "/bucket?delete=", deleter, deleted=(("a/1", "7"),)) == "AccessDenied"
+    deleter = service.create_user("deleter", make_policy("s3:DeleteObject", "arn:aws:s3:::bucket/a/*"))
+    assert service.expect_allowed("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("a/2", "")))
+    assert service.expect_denied("POST", "/bucket?delete=", deleter, deleted=(("a/1", ""), ("b", ""))) == "AccessDenied"
+    assert service.expect_denied("POST", "/bucket?delete=", deleter, deleted=(("a/1", "7"),)) == "AccessDenied"
 
 
 def test_a_request_that_fails_unexpectedly_affects_no_other(service, monkeypatch):
     """The channel to the storage service would end with an unhandled error."""
     monkeypatch.setattr(service.credentials, "find", lambda *_: 1 // 0)
-    assert service.refused("GET", "/bucket/key") == "InternalError"
+    assert service.expect_denied("GET", "/bucket/key") == "InternalError"
     monkeypatch.undo()
-    assert service.permitted("GET", "/bucket/key")
+    assert service.expect_allowed("GET", "/bucket/key")
 
 
-def everything_but(condition, action="s3:*"):
+def make_policies_denying(condition, action="s3:*"):
     """Return policies that allow all but what the condition denies."""
-    return allow("*", "*"), allow(action, "*", "Deny", Condition=condition)
+    return make_policy("*", "*"), make_policy(action, "*", "Deny", Condition=condition)
 
 
-def test_the_source_of_a_copy_is_judged_with_its_own_conditions(service):
+def test_the_source_of_a_copy_is_authorized_with_its_own_conditions(service):
     """Its owner and its version, not those of the copy; nor with what the request says of the copy."""
-    theirs = service.permitted("PUT", "/theirs", STRANGER, record=b"").record
-    shared = allow("s3:*", "arn:aws:s3:::theirs/*", Principal={"AWS": OWNER})
-    theirs = service.permitted(
+    theirs = service.expect_allowed("PUT", "/theirs", STRANGER, record=b"").record
+    shared = make_policy("s3:*", "arn:aws:s3:::theirs/*", Principal={"AWS": OWNER})
+    theirs = service.expect_allowed(
         "PUT", "/theirs?policy=", STRANGER, record=theirs, body=json.dumps(shared).encode()
     ).record
 
     def copied(user, source="bucket/secret", **headers):
         found = {"record": theirs, "source_record": service.record, "data_keys": (DATA_KEY,)}
-        return service.ask("PUT", "/theirs/x", user, headers={"x-amz-copy-source": source} | headers, **found)
+        return service.authorize("PUT", "/theirs/x", user, headers={"x-amz-copy-source": source} | headers, **found)
 
     in_theirs = {"Condition": {"StringEquals": {"aws:ResourceAccount": STRANGER}}}
-    assert copied(service.user("partner", allow("s3:*", "*", **in_theirs), allow("kms:*", "*"))).code == "AccessDenied"
-    keeper = service.user("keeper", *everything_but({"StringEquals": {"s3:VersionId": "7"}}))
+    assert (
+        copied(service.create_user("partner", make_policy("s3:*", "*", **in_theirs), make_policy("kms:*", "*"))).code
+        == "AccessDenied"
+    )
+    keeper = service.create_user("keeper", *make_policies_denying({"StringEquals": {"s3:VersionId": "7"}}))
     assert isinstance(copied(keeper, "bucket/secret?versionId=8"), S3AuthorizationSuccess)
     assert copied(keeper, "bucket/secret?versionId=7").code == "AccessDenied"
     encrypted = {"Condition": {"StringEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}}}
-    writer = service.user("writer", allow("s3:GetObject", "*", **encrypted), allow("s3:PutObject", "*"))
+    writer = service.create_user(
+        "writer", make_policy("s3:GetObject", "*", **encrypted), make_policy("s3:PutObject", "*")
+    )
     assert copied(writer, **{"x-amz-server-side-encryption": "aws:kms"}).code == "AccessDenied"
 
 
-def test_each_deleted_version_is_judged_with_its_own_conditions(service):
+def test_each_deleted_version_is_authorized_with_its_own_conditions(service):
     """As if it were deleted alone."""
-    user = service.user("keeper", *everything_but({"StringEquals": {"s3:VersionId": "7"}}))
-    assert service.permitted("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "")))
-    assert service.refused("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "7"))) == "AccessDenied"
+    user = service.create_user("keeper", *make_policies_denying({"StringEquals": {"s3:VersionId": "7"}}))
+    assert service.expect_allowed("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "")))
+    assert service.expect_denied("POST", "/bucket?delete=", user, deleted=(("a", "8"), ("a", "7"))) == "AccessDenied"
 
 
-def test_deleting_many_against_their_retention_needs_the_permission_for_each(service):
+def test_bypassing_retention_in_delete_objects_needs_permission_for_each_object(service):
     """As for a single one."""
     headers = {"x-amz-bypass-governance-retention": "true"}
     deleted = {"deleted": (("a/1", "7"), ("b", "7")), "headers": headers}
     bypass = "s3:BypassGovernanceRetention"
-    some = service.user("some", allow("s3:Delete*", "*"), allow(bypass, "arn:aws:s3:::bucket/a/*"))
-    assert service.refused("POST", "/bucket?delete=", some, **deleted) == "AccessDenied"
-    assert service.permitted("POST", "/bucket?delete=", service.user("all", allow("s3:*", "*")), **deleted)
+    some = service.create_user("some", make_policy("s3:Delete*", "*"), make_policy(bypass, "arn:aws:s3:::bucket/a/*"))
+    assert service.expect_denied("POST", "/bucket?delete=", some, **deleted) == "AccessDenied"
+    assert service.expect_allowed(
+        "POST", "/bucket?delete=", service.create_user("all", make_policy("s3:*", "*")), **deleted
+    )
 
 
 @pytest.mark.parametrize(
@@ -482,83 +499,92 @@ def test_deleting_many_against_their_retention_needs_the_permission_for_each(ser
         {"Resource": "arn:aws:s3:::bucket/${s3:ExistingObjectTag/owner}/*"},
     ],
 )
-def test_what_nobody_can_judge_opens_nothing(service, limit):
+def test_an_unsupported_condition_key_fails_closed(service, limit):
     """A denial by a condition key that requests do not have holds, and a permission does not."""
-    denied = service.user("denied", allow("*", "*"), allow("s3:GetObject", "*", "Deny", **limit))
-    assert service.refused("GET", "/bucket/a", denied) == "AccessDenied"
-    assert service.permitted("PUT", "/bucket/a", denied)
-    assert service.refused("GET", "/bucket/a", service.user("allowed", allow("s3:*", "*", **limit))) == "AccessDenied"
+    denied = service.create_user("denied", make_policy("*", "*"), make_policy("s3:GetObject", "*", "Deny", **limit))
+    assert service.expect_denied("GET", "/bucket/a", denied) == "AccessDenied"
+    assert service.expect_allowed("PUT", "/bucket/a", denied)
+    assert (
+        service.expect_denied("GET", "/bucket/a", service.create_user("allowed", make_policy("s3:*", "*", **limit)))
+        == "AccessDenied"
+    )
 
 
-def test_a_denial_that_nobody_can_judge_keeps_its_other_limits(service):
+def test_a_deny_with_an_unsupported_condition_key_keeps_its_other_conditions(service):
     """It is no denial for everybody and everything."""
     condition = {"StringEquals": {"s3:ExistingObjectTag/secret": "yes"}, "StringLike": {"aws:userid": "nobody"}}
-    assert service.permitted("GET", "/bucket/a", service.user("reader", *everything_but(condition)))
+    assert service.expect_allowed("GET", "/bucket/a", service.create_user("reader", *make_policies_denying(condition)))
     other = {"StringEquals": {"dynamodb:Attributes": "secret", "kms:KeySpec": "RSA_2048"}}
-    assert service.permitted("GET", "/bucket/a", service.user("other", *everything_but(other, "*")))
+    assert service.expect_allowed("GET", "/bucket/a", service.create_user("other", *make_policies_denying(other, "*")))
 
 
-def with_policy(service, *statements):
+def make_record_with_deny_policy(service, *statements):
     """Return the record of the bucket with a policy that denies everybody what one of these statements matches."""
     common = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::bucket/*"}
     body = {"Version": "2012-10-17", "Statement": [common | {"Condition": one} for one in statements]}
-    return service.permitted("PUT", "/bucket?policy=", body=json.dumps(body).encode()).record
+    return service.expect_allowed("PUT", "/bucket?policy=", body=json.dumps(body).encode()).record
 
 
-ENCRYPTION = "s3:x-amz-server-side-encryption"
-PART = "/bucket/a/key?partNumber=1&uploadId=x"
+ENCRYPTION_CONDITION_KEY = "s3:x-amz-server-side-encryption"
+UPLOAD_PART_TARGET = "/bucket/a/key?partNumber=1&uploadId=x"
 
 
 @pytest.mark.parametrize("encryption", ["aws:kms", "AES256"])
-def test_parts_are_encrypted_as_their_upload(service, encryption):
+def test_parts_inherit_the_encryption_of_their_upload(service, encryption):
     """Policies that demand a header refuse uploads without it, and not their parts, which cannot carry it."""
-    record = with_policy(service, {"Null": {ENCRYPTION: "true"}}, {"StringNotEquals": {ENCRYPTION: encryption}})
-    assert service.refused("POST", "/bucket/a/key?uploads=", record=record) == "AccessDenied"
+    record = make_record_with_deny_policy(
+        service,
+        {"Null": {ENCRYPTION_CONDITION_KEY: "true"}},
+        {"StringNotEquals": {ENCRYPTION_CONDITION_KEY: encryption}},
+    )
+    assert service.expect_denied("POST", "/bucket/a/key?uploads=", record=record) == "AccessDenied"
     headers = {"x-amz-server-side-encryption": encryption}
-    assert service.permitted("POST", "/bucket/a/key?uploads=", headers=headers, record=record)
-    assert service.permitted("PUT", PART, record=record, data_keys=(DATA_KEY,))
-    assert service.permitted("POST", "/bucket/a/key?uploadId=x", record=record, data_keys=(DATA_KEY,))
+    assert service.expect_allowed("POST", "/bucket/a/key?uploads=", headers=headers, record=record)
+    assert service.expect_allowed("PUT", UPLOAD_PART_TARGET, record=record, data_keys=(DATA_KEY,))
+    assert service.expect_allowed("POST", "/bucket/a/key?uploadId=x", record=record, data_keys=(DATA_KEY,))
 
 
 def test_parts_have_the_access_control_list_of_their_upload(service):
     """Buckets that others write to often demand one, together with encryption."""
     acl = {"StringNotEquals": {"s3:x-amz-acl": "bucket-owner-full-control"}}
-    record = with_policy(service, acl, {"StringNotEquals": {ENCRYPTION: "aws:kms"}})
-    assert service.refused("POST", "/bucket/a/key?uploads=", record=record) == "AccessDenied"
-    assert service.permitted("PUT", PART, record=record, data_keys=(DATA_KEY,))
-    record = with_policy(service, acl, {"Null": {"s3:x-amz-acl": "false"}})
-    assert service.refused("PUT", PART, record=record, data_keys=(DATA_KEY,)) == "AccessDenied"
+    record = make_record_with_deny_policy(service, acl, {"StringNotEquals": {ENCRYPTION_CONDITION_KEY: "aws:kms"}})
+    assert service.expect_denied("POST", "/bucket/a/key?uploads=", record=record) == "AccessDenied"
+    assert service.expect_allowed("PUT", UPLOAD_PART_TARGET, record=record, data_keys=(DATA_KEY,))
+    record = make_record_with_deny_policy(service, acl, {"Null": {"s3:x-amz-acl": "false"}})
+    assert service.expect_denied("PUT", UPLOAD_PART_TARGET, record=record, data_keys=(DATA_KEY,)) == "AccessDenied"
 
 
-def test_parts_belong_under_the_key_that_a_policy_demands(service):
+def test_parts_must_use_the_kms_key_that_a_policy_requires(service):
     """Whoever began the upload."""
     for key, verdict in ((DATA_KEY.key_arn, S3AuthorizationSuccess), (f"{DATA_KEY.key_arn[:-1]}0", RequestDenial)):
-        record = with_policy(service, {"StringNotEquals": {f"{ENCRYPTION}-aws-kms-key-id": key}})
-        assert isinstance(service.ask("PUT", PART, record=record, data_keys=(DATA_KEY,)), verdict)
+        record = make_record_with_deny_policy(
+            service, {"StringNotEquals": {f"{ENCRYPTION_CONDITION_KEY}-aws-kms-key-id": key}}
+        )
+        assert isinstance(service.authorize("PUT", UPLOAD_PART_TARGET, record=record, data_keys=(DATA_KEY,)), verdict)
 
 
 def test_policies_may_demand_tls(service):
     """By its oldest version that the service accepts."""
     for version, verdict in (("1.2", S3AuthorizationSuccess), ("1.3", RequestDenial)):
-        record = with_policy(service, {"NumericLessThan": {"s3:TlsVersion": version}})
-        assert isinstance(service.ask("PUT", "/bucket/a", record=record), verdict)
+        record = make_record_with_deny_policy(service, {"NumericLessThan": {"s3:TlsVersion": version}})
+        assert isinstance(service.authorize("PUT", "/bucket/a", record=record), verdict)
 
 
-def test_a_denial_says_why_to_users_of_the_bucket_s_owner(service):
+def test_a_denial_gives_its_reason_to_users_of_the_owning_account(service):
     """As Amazon S3 does."""
     why = "because no identity-based policy allows the s3:GetObject action"
-    user = service.user("nobody")
+    user = service.create_user("nobody")
     message = (
         f'User: arn:aws:iam::{OWNER}:user/nobody is not authorized to perform: s3:GetObject on resource: "{ARN}" {why}'
     )
-    assert service.ask("GET", "/bucket/a/key", user).message == message
-    assert service.ask("GET", "/bucket/a/key", STRANGER).message == "Access Denied"
+    assert service.authorize("GET", "/bucket/a/key", user).message == message
+    assert service.authorize("GET", "/bucket/a/key", STRANGER).message == "Access Denied"
 
 
 def test_the_expected_owner_may_be_in_the_url(service):
     """Where it limits whoever uses the URL."""
-    assert service.refused("GET", f"/bucket/a?x-amz-expected-bucket-owner={STRANGER}") == "AccessDenied"
-    assert service.permitted("GET", f"/bucket/a?x-amz-expected-bucket-owner={OWNER}")
+    assert service.expect_denied("GET", f"/bucket/a?x-amz-expected-bucket-owner={STRANGER}") == "AccessDenied"
+    assert service.expect_allowed("GET", f"/bucket/a?x-amz-expected-bucket-owner={OWNER}")
 
 
 @pytest.mark.parametrize(
@@ -573,10 +599,10 @@ def test_the_expected_owner_may_be_in_the_url(service):
         ("arn:aws:s3:::other/*", False),
     ],
 )
-def test_a_policy_is_about_its_bucket(service, resource, is_accepted):
+def test_the_resources_of_a_bucket_policy_must_match_its_bucket(service, resource, is_accepted):
     """A wildcard may cover others too, for which it means nothing."""
-    body = json.dumps(allow("s3:*", resource, "Deny", Principal="*")).encode()
-    verdict = service.ask("PUT", "/bucket?policy=", body=body)
+    body = json.dumps(make_policy("s3:*", resource, "Deny", Principal="*")).encode()
+    verdict = service.authorize("PUT", "/bucket?policy=", body=body)
     assert isinstance(verdict, S3AuthorizationSuccess if is_accepted else RequestDenial)
     if is_accepted and resource != "arn:aws:s3:::bucket":
-        assert service.refused("GET", "/bucket/a/1", record=verdict.record) == "AccessDenied"
+        assert service.expect_denied("GET", "/bucket/a/1", record=verdict.record) == "AccessDenied"

@@ -19,14 +19,14 @@ from keystead.services.authentication.audit_trail import IdentityAuditTrail
 from keystead.services.authentication.store_codec import StoreCodec, encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import read_audit_trail
-from tests.simulators.web_tokens import HEADER, key_set, signed_token, unsigned_token
+from tests.simulators.web_tokens import HEADER, make_key_set, make_signed_token, make_unsigned_token
 
 GITHUB = "token.actions.githubusercontent.com"
 ARN = f"arn:aws:iam::{ACCOUNT}:role/deploy"
 SUBJECT = "repo:acme/app:ref:refs/heads/main"
 
 
-def trust(subject: str = "repo:acme/*", provider: str = GITHUB, **statement: Any) -> str:
+def make_trust_policy(subject: str = "repo:acme/*", provider: str = GITHUB, **statement: Any) -> str:
     """Return a trust policy for tokens with this subject."""
     conditions = {"StringEquals": {f"{provider}:aud": "keystead"}, "StringLike": {f"{provider}:sub": subject}}
     written = {
@@ -38,11 +38,11 @@ def trust(subject: str = "repo:acme/*", provider: str = GITHUB, **statement: Any
     return json.dumps({"Version": "2012-10-17", "Statement": written | statement})
 
 
-def token(**claims: Any) -> str:
+def make_github_token(**claims: Any) -> str:
     """Return a token of GitHub Actions for a job that runs now."""
     now = HostClock().now() // 1000
     standard = {"iss": f"https://{GITHUB}", "aud": "keystead", "sub": SUBJECT, "iat": now, "exp": now + 300}
-    return signed_token({**standard, **claims})
+    return make_signed_token({**standard, **claims})
 
 
 class World(IdentityClients):
@@ -52,27 +52,27 @@ class World(IdentityClients):
         """Register both."""
         super().__init__()
         self.start = HostClock().now()
-        keys = parse_key_set(json.dumps(key_set()).encode())
+        keys = parse_key_set(json.dumps(make_key_set()).encode())
         self.issuer = Issuer(name=GITHUB, url=f"https://{GITHUB}", audiences=("keystead",), keys=keys)
-        self.use(put_issuer((), self.issuer))
-        self.iam = self.client("iam")
-        self.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=trust())
+        self.set_issuers(put_issuer((), self.issuer))
+        self.iam = self.make_client("iam")
+        self.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=make_trust_policy())
 
-    def use(self, issuers: tuple[Issuer, ...]) -> None:
+    def set_issuers(self, issuers: tuple[Issuer, ...]) -> None:
         """Store other issuers."""
         self.credentials.save_new_version(replace(self.credentials.current, issuers=issuers))
 
-    def take(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> dict[str, Any]:
+    def assume_role(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> dict[str, Any]:
         """Take the role with a token."""
-        answer: dict[str, Any] = self.client("sts").assume_role_with_web_identity(
-            RoleArn=role, RoleSessionName="ci", WebIdentityToken=shown or token(), **parameters
+        answer: dict[str, Any] = self.make_client("sts").assume_role_with_web_identity(
+            RoleArn=role, RoleSessionName="ci", WebIdentityToken=shown or make_github_token(), **parameters
         )
         return answer
 
-    def refused(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> tuple[str, str]:
+    def expect_error(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> tuple[str, str]:
         """Return the error that the request fails with."""
         with pytest.raises(ClientError) as error:
-            self.take(shown, role, **parameters)
+            self.assume_role(shown, role, **parameters)
         found = error.value.response["Error"]
         return found["Code"], found["Message"]
 
@@ -93,15 +93,15 @@ def world() -> World:
     return World()
 
 
-def test_a_program_takes_a_role_with_its_token(world: World) -> None:
+def test_a_program_assumes_a_role_with_its_token(world: World) -> None:
     """The session says where it comes from, and works like any other."""
-    taken = world.take(DurationSeconds=900)
+    taken = world.assume_role(DurationSeconds=900)
     assert (taken["SubjectFromWebIdentityToken"], taken["Audience"]) == (SUBJECT, "keystead")
     assert taken["Provider"] == f"https://{GITHUB}"
     assert taken["AssumedRoleUser"]["Arn"] == f"arn:aws:sts::{ACCOUNT}:assumed-role/deploy/ci"
     got = taken["Credentials"]
     key = got["AccessKeyId"], got["SecretAccessKey"], got["SessionToken"]
-    assert world.client("sts", key).get_caller_identity()["Arn"] == taken["AssumedRoleUser"]["Arn"]
+    assert world.make_client("sts", key).get_caller_identity()["Arn"] == taken["AssumedRoleUser"]["Arn"]
     found = world.credentials.find(key[0], key[2].encode())
     assert found is not None
     assert found.session is not None
@@ -111,56 +111,61 @@ def test_a_program_takes_a_role_with_its_token(world: World) -> None:
 
 def test_a_token_may_be_used_until_it_expires(world: World) -> None:
     """Pods of one service account share one."""
-    shown = token()
-    assert world.take(shown)["Credentials"] != world.take(shown)["Credentials"]
+    shown = make_github_token()
+    assert world.assume_role(shown)["Credentials"] != world.assume_role(shown)["Credentials"]
     now = HostClock().now() // 1000
-    assert world.refused(token(exp=now - 1, iat=now - 300))[0] == "ExpiredTokenException"
+    assert world.expect_error(make_github_token(exp=now - 1, iat=now - 300))[0] == "ExpiredTokenException"
 
 
 @pytest.mark.parametrize(
     "claims", [{"sub": "repo:acme-evil/app:ref:refs/heads/main"}, {"sub": "repo:evil/acme:ref:refs/heads/main"}]
 )
-def test_only_whom_the_role_trusts_may_take_it(world: World, claims: dict[str, str]) -> None:
+def test_only_trusted_subjects_may_assume_the_role(world: World, claims: dict[str, str]) -> None:
     """The answer is that for a role which does not exist."""
-    refusal = world.refused(token(**claims))
+    refusal = world.expect_error(make_github_token(**claims))
     assert refusal == ("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity")
-    assert world.refused(role=f"{ARN}-2") == refusal
+    assert world.expect_error(role=f"{ARN}-2") == refusal
 
 
 @pytest.mark.parametrize("character", ["\uffff", "\0"])
-def test_a_token_with_characters_that_xml_has_not_is_answered(world: World, character: str) -> None:
+def test_a_token_with_characters_invalid_in_xml_gets_a_response(world: World, character: str) -> None:
     """Else a stranger could hold up the identity service, which waits for each answer."""
-    code, message = world.refused(token(iss=character))
+    code, message = world.expect_error(make_github_token(iss=character))
     assert (code, message[-1]) == ("InvalidIdentityToken", "\ufffd")
 
 
 def test_a_token_with_a_lone_surrogate_is_refused(world: World) -> None:
-    assert world.refused(token(name="\ud800"))[0] == "InvalidIdentityToken"
+    assert world.expect_error(make_github_token(name="\ud800"))[0] == "InvalidIdentityToken"
 
 
-def test_a_role_that_trusts_everybody_with_credentials_trusts_no_token(world: World) -> None:
+def test_a_role_that_trusts_every_aws_principal_trusts_no_token(world: World) -> None:
     """Everybody has a token of a public provider."""
-    everybody = trust(Principal={"AWS": "*"}, Action="sts:*", Condition={})
+    everybody = make_trust_policy(Principal={"AWS": "*"}, Action="sts:*", Condition={})
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=everybody)
-    assert world.refused()[0] == "AccessDenied"
+    assert world.expect_error()[0] == "AccessDenied"
 
 
 @pytest.mark.parametrize("other", [f"{GITHUB}:8443", GITHUB.upper()])
 def test_a_statement_for_everybody_and_another_provider_admits_no_token(world: World, other: str) -> None:
     """The token's claims satisfy the conditions that are meant for the other provider."""
     principals = {"AWS": "*", "Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{other}"}
-    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=trust(provider=other, Principal=principals))
-    assert world.refused(token(**{"8443:aud": "keystead", "8443:sub": SUBJECT}))[0] == "AccessDenied"
+    world.iam.update_assume_role_policy(
+        RoleName="deploy", PolicyDocument=make_trust_policy(provider=other, Principal=principals)
+    )
+    assert world.expect_error(make_github_token(**{"8443:aud": "keystead", "8443:sub": SUBJECT}))[0] == "AccessDenied"
 
 
 @pytest.mark.parametrize("issuer", [None, {"url": True}, [f"https://{GITHUB}"]])
 def test_an_issuer_that_is_not_a_string_is_not_quoted(world: World, issuer: object) -> None:
-    assert world.refused(token(iss=issuer)) == ("InvalidIdentityToken", "The token's iss claim must be a string.")
+    assert world.expect_error(make_github_token(iss=issuer)) == (
+        "InvalidIdentityToken",
+        "The token's iss claim must be a string.",
+    )
 
 
 def test_a_trust_policy_may_deny_what_another_statement_allows(world: World) -> None:
     """And may ask for any claim, and for what the request says."""
-    allow = json.loads(trust())["Statement"]
+    allow = json.loads(make_trust_policy())["Statement"]
     deny = {
         "Effect": "Deny",
         "Principal": "*",
@@ -169,91 +174,91 @@ def test_a_trust_policy_may_deny_what_another_statement_allows(world: World) -> 
     }
     written = json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]})
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=written)
-    world.take()
+    world.assume_role()
     allow["Condition"]["StringEquals"][f"{GITHUB}:environment"] = "production"
     written = json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]})
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=written)
-    assert world.refused()[0] == "AccessDenied"
-    world.take(token(environment="production"))
+    assert world.expect_error()[0] == "AccessDenied"
+    world.assume_role(make_github_token(environment="production"))
 
 
-def test_another_issuer_with_the_same_claims_is_not_the_one_that_is_trusted(world: World) -> None:
+def test_another_issuer_with_the_same_claims_is_not_trusted(world: World) -> None:
     """Trust policies name an issuer, not what it says of itself."""
-    keys = parse_key_set(json.dumps(key_set(2)).encode())
+    keys = parse_key_set(json.dumps(make_key_set(2)).encode())
     other = replace(world.issuer, name="github.internal.example", keys=keys)
-    world.use(put_issuer((world.issuer,), other))
+    world.set_issuers(put_issuer((world.issuer,), other))
     now = HostClock().now() // 1000
     claims = {"iss": f"https://{GITHUB}", "aud": "keystead", "sub": SUBJECT, "iat": now, "exp": now + 300}
-    assert world.refused(signed_token(claims, number=2))[0] == "AccessDenied"
-    world.take()
+    assert world.expect_error(make_signed_token(claims, number=2))[0] == "AccessDenied"
+    world.assume_role()
 
 
 def test_a_token_with_a_new_key_waits_for_it(world: World) -> None:
     """Clients need not try again. Those of some SDKs would not."""
     now = HostClock().now() // 1000
     claims = {"iss": f"https://{GITHUB}", "aud": "keystead", "sub": SUBJECT, "iat": now, "exp": now + 300}
-    shown = signed_token(claims, {"alg": "RS256", "kid": "new"}, 2)
+    shown = make_signed_token(claims, {"alg": "RS256", "kid": "new"}, 2)
     sought: list[str] = []
 
     async def fetched(url: str) -> bool:
         sought.append(url)
-        new = parse_key_set(json.dumps(key_set(2, kid="new")).encode())
-        world.use((replace(world.issuer, keys=new),))
+        new = parse_key_set(json.dumps(make_key_set(2, kid="new")).encode())
+        world.set_issuers((replace(world.issuer, keys=new),))
         return True
 
     async def away(_: str) -> bool:
         raise PeerUnavailable("the provider is away")
 
-    assert world.refused(shown)[0] == "InvalidIdentityToken"
+    assert world.expect_error(shown)[0] == "InvalidIdentityToken"
     world.requests.refresh_issuer_keys = away
-    assert world.refused(shown)[0] == "IDPCommunicationError"
+    assert world.expect_error(shown)[0] == "IDPCommunicationError"
     world.requests.refresh_issuer_keys = fetched
-    world.take(shown)
-    assert world.refused()[0] == "InvalidIdentityToken"  # its key is not the issuer's any more
+    world.assume_role(shown)
+    assert world.expect_error()[0] == "InvalidIdentityToken"  # its key is not the issuer's any more
     assert sought == [f"https://{GITHUB}"] * 2
 
 
 def test_sessions_end_with_their_issuer(world: World) -> None:
     """An operator who does not trust it any more need not look for them."""
-    got = world.take()["Credentials"]
+    got = world.assume_role()["Credentials"]
     key = got["AccessKeyId"], got["SecretAccessKey"], got["SessionToken"]
-    world.use(remove_issuer((world.issuer,), GITHUB))
-    assert world.refused()[0] == "InvalidIdentityToken"
+    world.set_issuers(remove_issuer((world.issuer,), GITHUB))
+    assert world.expect_error()[0] == "InvalidIdentityToken"
     with pytest.raises(ClientError, match="InvalidClientTokenId"):
-        world.client("sts", key).get_caller_identity()
+        world.make_client("sts", key).get_caller_identity()
 
 
 @pytest.mark.parametrize("name", [f"{GITHUB}|{SUBJECT}", f"{GITHUB}|"])
-def test_an_operator_ends_what_the_tokens_of_an_issuer_led_to(world: World, name: str) -> None:
+def test_an_operator_revokes_the_sessions_from_an_issuers_tokens(world: World, name: str) -> None:
     """For one subject, or for all of them if somebody else had the issuer's keys."""
-    got = world.take()["Credentials"]
+    got = world.assume_role()["Credentials"]
     key = got["AccessKeyId"], got["SecretAccessKey"], got["SessionToken"]
     now = HostClock().now() + 1
     world.credentials.revoke_sessions("other.example|", now, now)
-    assert world.client("sts", key).get_caller_identity()
+    assert world.make_client("sts", key).get_caller_identity()
     world.credentials.revoke_sessions(name, now, now)
     with pytest.raises(ClientError, match="InvalidClientTokenId"):
-        world.client("sts", key).get_caller_identity()
+        world.make_client("sts", key).get_caller_identity()
 
 
 @pytest.mark.parametrize(
     "parameters", [{"ProviderId": "www.amazon.com"}, {"DurationSeconds": 7200}, {"MinimumSessionTokenSize": 4096}]
 )
-def test_what_the_service_cannot_do_is_refused(world: World, parameters: dict[str, Any]) -> None:
+def test_unsupported_parameters_are_rejected(world: World, parameters: dict[str, Any]) -> None:
     """And so is a session that lasts longer than the role allows."""
-    assert world.refused(**parameters)[0] == "ValidationError"
+    assert world.expect_error(**parameters)[0] == "ValidationError"
 
 
-def test_a_longer_session_takes_a_role_that_allows_it(world: World) -> None:
+def test_a_longer_session_needs_a_role_that_allows_it(world: World) -> None:
     """Up to twelve hours."""
     world.iam.update_role(RoleName="deploy", MaxSessionDuration=43_200)
-    world.take(DurationSeconds=43_200)
+    world.assume_role(DurationSeconds=43_200)
 
 
-def test_the_session_may_have_less_than_the_role(world: World) -> None:
+def test_a_session_may_have_fewer_permissions_than_its_role(world: World) -> None:
     """The policy in the request limits it."""
     limit = {"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}}
-    got = world.take(Policy=json.dumps(limit))["Credentials"]
+    got = world.assume_role(Policy=json.dumps(limit))["Credentials"]
     found = world.credentials.find(got["AccessKeyId"], got["SessionToken"].encode())
     assert found is not None
     assert found.holder.attached is not None
@@ -266,21 +271,21 @@ def build_form(shown: str) -> dict[str, str]:
 
 
 def test_a_role_for_a_group_works_while_the_operator_declares_the_claim(world: World) -> None:
-    world.use((replace(world.issuer, membership_claims=("groups",)),))
+    world.set_issuers((replace(world.issuer, membership_claims=("groups",)),))
     conditions = {
         "StringEquals": {f"{GITHUB}:aud": "keystead"},
         "ForAnyValue:StringEquals": {f"{GITHUB}:groups": "ops"},
     }
     world.iam.delete_role(RoleName="deploy")
-    world.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=trust(Condition=conditions))
-    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=trust(Condition=conditions))
-    member = token(sub="5f0c", groups=["sales", "ops"])
-    world.take(member)
+    world.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=make_trust_policy(Condition=conditions))
+    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=make_trust_policy(Condition=conditions))
+    member = make_github_token(sub="5f0c", groups=["sales", "ops"])
+    world.assume_role(member)
     for groups in (["sales"], [], None):
-        assert world.refused(token(groups=groups))[0] == "AccessDenied"
+        assert world.expect_error(make_github_token(groups=groups))[0] == "AccessDenied"
     assert world.list_rejections()[0][2]["claim:groups"] == "sales"
-    world.use((world.issuer,))
-    assert world.refused(member)[0] == "AccessDenied"
+    world.set_issuers((world.issuer,))
+    assert world.expect_error(member)[0] == "AccessDenied"
 
 
 @pytest.mark.parametrize(
@@ -295,25 +300,25 @@ def test_a_role_for_a_group_works_while_the_operator_declares_the_claim(world: W
     ],
 )
 def test_conditions_apply_to_claims_of_any_name(world: World, key: str, claims: dict[str, Any]) -> None:
-    deny = trust(Effect="Deny", Condition={"ForAnyValue:StringEquals": {f"{GITHUB}:{key}": "ops"}})
-    statements = [json.loads(text)["Statement"] for text in (trust(), deny)]
+    deny = make_trust_policy(Effect="Deny", Condition={"ForAnyValue:StringEquals": {f"{GITHUB}:{key}": "ops"}})
+    statements = [json.loads(text)["Statement"] for text in (make_trust_policy(), deny)]
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=json.dumps({"Statement": statements}))
-    world.take()
-    assert world.refused(token(**claims))[0] == "AccessDenied"
+    world.assume_role()
+    assert world.expect_error(make_github_token(**claims))[0] == "AccessDenied"
 
 
 def test_a_key_that_changed_under_the_same_id_is_fetched(world: World) -> None:
     async def fetch(_: str) -> bool:
-        world.use((replace(world.issuer, keys=parse_key_set(json.dumps(key_set(2)).encode())),))
+        world.set_issuers((replace(world.issuer, keys=parse_key_set(json.dumps(make_key_set(2)).encode())),))
         return True
 
     world.requests.refresh_issuer_keys = fetch
     claims = {"iss": f"https://{GITHUB}", "aud": "keystead", "sub": SUBJECT, "exp": world.start // 1000 + 300}
-    world.take(signed_token(claims, HEADER, 2))
+    world.assume_role(make_signed_token(claims, HEADER, 2))
 
 
 def test_only_this_operation_takes_parameters_in_the_url_and_never_next_to_a_body(world: World) -> None:
-    form = build_form(token())
+    form = build_form(make_github_token())
     assert world.send(form, {}).status == 200
     other = {"Action": "GetCallerIdentity", "Version": "2011-06-15"}
     for query, body in (({"DurationSeconds": "900"}, form), (form, form), (other, {})):
@@ -321,13 +326,13 @@ def test_only_this_operation_takes_parameters_in_the_url_and_never_next_to_a_bod
 
 
 def test_the_audit_trail_says_why_a_signed_token_was_rejected(world: World) -> None:
-    world.refused(token(sub="repo:evil/app"))
-    world.refused(role=f"{ARN}-2")
-    world.refused(token(aud=["a", "b" * 300]))
-    world.refused(token(exp=1))
-    world.refused(token(sub=7))
-    world.refused(DurationSeconds=7200)
-    world.refused(unsigned_token({"iss": f"https://{GITHUB}", "sub": "invented"}, "RS256"))
+    world.expect_error(make_github_token(sub="repo:evil/app"))
+    world.expect_error(role=f"{ARN}-2")
+    world.expect_error(make_github_token(aud=["a", "b" * 300]))
+    world.expect_error(make_github_token(exp=1))
+    world.expect_error(make_github_token(sub=7))
+    world.expect_error(DurationSeconds=7200)
+    world.expect_error(make_unsigned_token({"iss": f"https://{GITHUB}", "sub": "invented"}, "RS256"))
     denied, missing, audience, expired, nameless, too_long = world.list_rejections()
     reason = "The role's trust policy does not allow the token."
     details = {"reason": reason, "claim:aud": "keystead", "claim:sub": "repo:evil/app"}
@@ -341,13 +346,15 @@ def test_the_audit_trail_says_why_a_signed_token_was_rejected(world: World) -> N
 
 def test_records_of_rejected_tokens_are_limited_by_subject_and_by_issuer(world: World) -> None:
     def reject(subjects: list[str], later_seconds: int = 0) -> int:
-        assert {world.send({}, build_form(token(sub=name)), later_seconds).status for name in subjects} == {403}
+        assert {world.send({}, build_form(make_github_token(sub=name)), later_seconds).status for name in subjects} == {
+            403
+        }
         return len(world.list_rejections())
 
     assert reject(["looping"] * 8) == 5
     assert reject([f"stranger-{number}" for number in range(60)]) == 60
     assert reject(["first", "second"], later_seconds=10) == 61
-    world.take()
+    world.assume_role()
 
 
 def test_a_rejection_is_the_same_if_the_audit_trail_is_full(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -355,7 +362,7 @@ def test_a_rejection_is_the_same_if_the_audit_trail_is_full(world: World, monkey
         raise NotWrittenDown("the disk is full")
 
     monkeypatch.setattr(IdentityAuditTrail, "record", fail)
-    assert world.refused(token(sub="stranger"))[0] == "AccessDenied"
+    assert world.expect_error(make_github_token(sub="stranger"))[0] == "AccessDenied"
 
 
 @pytest.mark.parametrize(

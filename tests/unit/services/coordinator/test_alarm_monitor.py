@@ -29,7 +29,7 @@ class Module:
         return self.answer
 
 
-class Notified:
+class NotificationRecorder:
     """Records notices and figures."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Notified:
         self.measured.append((member, refused))
 
 
-def told(*answers: TamperAlarmResponse | None) -> Notified:
+def collect_notifications(*answers: TamperAlarmResponse | None) -> NotificationRecorder:
     """Return the notices for a module with these alarms, one every few seconds, beside an unreachable module."""
 
     async def scenario() -> None:
@@ -54,12 +54,12 @@ def told(*answers: TamperAlarmResponse | None) -> Notified:
             await asyncio.sleep(3)
         running.cancel()
 
-    notified = Notified()
+    notified = NotificationRecorder()
     simulate(scenario, 1, 60.0)
     return notified
 
 
-def alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> TamperAlarmResponse:
+def make_alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> TamperAlarmResponse:
     """Return an alarm with this number of refused requests."""
     return TamperAlarmResponse(
         module, bytes([start]) * 16, altered, "the metadata record does not open" if altered else ""
@@ -69,17 +69,17 @@ def alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> TamperAlar
 @pytest.mark.parametrize(
     ("answers", "counts"),
     [
-        ((alarm(0),), []),
-        ((alarm(2),), [2]),
-        ((alarm(2), alarm(2), alarm(5)), [2, 5]),
-        ((alarm(2), None, alarm(2)), [2]),
-        ((alarm(2), alarm(2, start=1)), [2, 2]),
+        ((make_alarm(0),), []),
+        ((make_alarm(2),), [2]),
+        ((make_alarm(2), make_alarm(2), make_alarm(5)), [2, 5]),
+        ((make_alarm(2), None, make_alarm(2)), [2]),
+        ((make_alarm(2), make_alarm(2, start=1)), [2, 2]),
     ],
     ids=["nothing", "some", "more", "away meanwhile", "started again"],
 )
 def test_each_increase_is_reported_once(answers: tuple[TamperAlarmResponse | None, ...], counts: list[int]) -> None:
     """The metrics have the current number."""
-    notified = told(*answers)
+    notified = collect_notifications(*answers)
     assert [one.refused for one in notified.notices] == counts
     last = answers[-1]
     assert last is not None
@@ -88,7 +88,7 @@ def test_each_increase_is_reported_once(answers: tuple[TamperAlarmResponse | Non
 
 def test_a_module_that_is_not_a_member_is_reported_by_id() -> None:
     """It has no name and no metrics."""
-    notified = told(alarm(1, module=ModuleId(bytes([7]) * 16)))
+    notified = collect_notifications(make_alarm(1, module=ModuleId(bytes([7]) * 16)))
     (notice,) = notified.notices
     assert notice == TamperNotice("records_altered", "", "07" * 16, 1, "the metadata record does not open")
     assert notified.measured == []

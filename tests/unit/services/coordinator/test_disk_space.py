@@ -12,10 +12,10 @@ from tests.simulators.modules import ModuleDomain
 
 MEMBER = ModuleId(bytes(16))
 STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), None, "", (ModuleStatus(MEMBER, "module-1", reachable=True),))
-DISK = 1000
+DISK_SIZE_BYTES = 1000
 
 
-class Monitored:
+class MonitoredModule:
     """A module with a scripted disk, and what the monitor says about it."""
 
     def __init__(self) -> None:
@@ -26,12 +26,12 @@ class Monitored:
         assert request == ReadDiskSpace()
         if self.free is None:
             raise PeerUnavailable("away")
-        return DiskSpace(MEMBER, 100, self.free, DISK)
+        return DiskSpace(MEMBER, 100, self.free, DISK_SIZE_BYTES)
 
 
-def told(*free: int | None) -> Monitored:
+def collect_notifications(*free: int | None) -> MonitoredModule:
     """Return the notices for a module with this free space, one after another."""
-    monitored = Monitored()
+    monitored = MonitoredModule()
 
     async def scenario() -> None:
         monitor = DiskSpaceMonitor([monitored], lambda: STATUS, monitored.notices.append)
@@ -44,17 +44,17 @@ def told(*free: int | None) -> Monitored:
     return monitored
 
 
-def test_a_notice_comes_early_and_again_when_half_of_the_space_is_gone() -> None:
+def test_low_disk_space_is_reported_early_and_again_when_it_halves() -> None:
     """And after there was room again."""
-    monitored = told(150, None, 149, 140, 75, 74, 30, 500, 100)
+    monitored = collect_notifications(150, None, 149, 140, 75, 74, 30, 500, 100)
     assert [notice.free for notice in monitored.notices] == [149, 74, 30, 100]
     notice = monitored.notices[0]
     assert (notice.member, notice.trail) == ("module-1", 100)
     assert "archive the audit trail" in notice.next_step
 
 
-def test_a_module_tells_its_disk_space() -> None:
+def test_a_module_reports_its_disk_space() -> None:
     host = ModuleDomain(1).hosts[0]
     host.log.files[1] = bytearray(10)
-    host.log.disk = DISK
-    assert host.call(ReadDiskSpace()) == DiskSpace(host.module.identity.id, 10, DISK - 10, DISK)
+    host.log.disk = DISK_SIZE_BYTES
+    assert host.call(ReadDiskSpace()) == DiskSpace(host.module.identity.id, 10, DISK_SIZE_BYTES - 10, DISK_SIZE_BYTES)

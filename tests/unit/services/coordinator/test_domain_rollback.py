@@ -10,7 +10,7 @@ from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.domain_tokens import UPSERT_SUBMITTED_TOKEN_SQL
 from keystead.services.coordinator import domain_rollback
 from tests.simulators.modules import ModuleDomain
-from tests.unit.persistence.test_domain_directory import disk_of
+from tests.unit.persistence.test_domain_directory import make_disk_with_genesis
 
 
 def run_on_database(folder, script):
@@ -28,9 +28,9 @@ async def store_installed(database, version, token):
 
 
 def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     operator = domain.operators["voucher"].id
-    documents = DomainDirectory(disk_of(domain), domain.state.domain_id)
+    documents = DomainDirectory(make_disk_with_genesis(domain), domain.state.domain_id)
 
     async def script(database):
         assert await domain_rollback.is_operator_listed(operator, documents, database)

@@ -57,13 +57,13 @@ class StoredLevel:
         self.now = max(level, self.now)
 
 
-class Upgrading:
+class UpgradeScenario:
     """A coordinator that knows levels, in an installation of level 1."""
 
     def __init__(self, world: CoordinationWorld) -> None:
         self.world = world
         self.stored = StoredLevel()
-        node = world.network.of(world.operator)
+        node = world.network.make_node(world.operator)
         self.modules = ModuleClients(
             lambda address: ModuleClient(node, address, SeededRandomness(0, address)), [one.name for one in world.hosts]
         )
@@ -73,48 +73,48 @@ class Upgrading:
     async def begin(self) -> None:
         """Connect to the modules, and listen for operators."""
         self.world.operator.start(self.modules.run())
-        await self.connected()
+        await self.wait_until_connected()
         handler = RequestHandler(self.world.coordinator, [], levels=self.levels)
-        await self.world.network.of(self.world.operator).listen("levels", lambda: OperatorConnection(handler))
+        await self.world.network.make_node(self.world.operator).listen("levels", lambda: OperatorConnection(handler))
 
-    async def connected(self) -> None:
+    async def wait_until_connected(self) -> None:
         """Return once all modules are connected."""
-        await self.world.until(lambda: all(module.greeting for module in self.modules))
+        await self.world.wait_until(lambda: all(module.greeting for module in self.modules))
 
-    async def raised(self, level: int = MAX_SUPPORTED_FORMAT_LEVEL) -> int:
+    async def raise_level(self, level: int = MAX_SUPPORTED_FORMAT_LEVEL) -> int:
         """Raise the level as an operator does, and return the level in force."""
-        return (await fetch_format_levels(self.world.network.of(self.world.operator), "levels", level)).level
+        return (await fetch_format_levels(self.world.network.make_node(self.world.operator), "levels", level)).level
 
     async def replace_module(self, number: int, handler: type[ModuleHandler]) -> None:
         """Start a module in another version."""
         host = self.world.hosts[number]
         self.world.modules[host.name].kill()
-        await self.world.until(lambda: self.modules.current[number].greeting is None)
+        await self.world.wait_until(lambda: self.modules.current[number].greeting is None)
         host.start()
         process = self.world.modules[host.name] = SimProcess(host.name, self.world.loop)
-        await self.world.network.of(process).listen(host.name, lambda: handler(host.module))
-        await self.connected()
+        await self.world.network.make_node(process).listen(host.name, lambda: handler(host.module))
+        await self.wait_until_connected()
 
 
-def upgrading(scenario: Callable[[Upgrading], Awaitable[None]]) -> None:
+def run_upgrade_scenario(scenario: Callable[[UpgradeScenario], Awaitable[None]]) -> None:
     """Run a scenario in an installation with two modules."""
 
     async def response(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        upgrade = Upgrading(world)
+        upgrade = UpgradeScenario(world)
         await upgrade.begin()
         await scenario(upgrade)
 
     run_coordination_scenario(response)
 
 
-def test_an_earlier_module_keeps_the_level() -> None:
+def test_an_older_module_prevents_raising_the_level() -> None:
     """It is named, and once it is replaced the level can be raised."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         await upgrade.replace_module(1, EarlierModule)
         await upgrade.levels.read_status()
-        await upgrade.connected()  # it closed the connection
+        await upgrade.wait_until_connected()  # it closed the connection
         told = await upgrade.levels.read_status()
         assert [(one.name, one.newest) for one in told.modules] == [
             ("module-1", MAX_SUPPORTED_FORMAT_LEVEL),
@@ -122,65 +122,65 @@ def test_an_earlier_module_keeps_the_level() -> None:
         ]
         assert upgrade.modules.current[1].greeting is not None, "it is asked only once"
         with pytest.raises(ProcessesTooOld, match="module-2"):
-            await upgrade.raised()
+            await upgrade.raise_level()
         assert upgrade.stored.now == 1
         await upgrade.replace_module(1, ModuleHandler)
-        assert await upgrade.raised() == MAX_SUPPORTED_FORMAT_LEVEL
+        assert await upgrade.raise_level() == MAX_SUPPORTED_FORMAT_LEVEL
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
-def test_a_module_that_does_not_answer_keeps_the_level() -> None:
+def test_an_unresponsive_module_prevents_raising_the_level() -> None:
     """Nobody knows which version will start there again."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         await upgrade.levels.read_status()
         upgrade.world.modules["module-1"].kill()
-        await upgrade.world.until(lambda: upgrade.modules.current[0].greeting is None)
+        await upgrade.world.wait_until(lambda: upgrade.modules.current[0].greeting is None)
         with pytest.raises(ProcessesTooOld, match="module-1"):
-            await upgrade.raised()
+            await upgrade.raise_level()
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
-def test_an_earlier_front_end_keeps_the_level() -> None:
+def test_an_older_front_end_prevents_raising_the_level() -> None:
     """As long as one process with its key is connected to any module."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         world = upgrade.world
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         domain, randomness = world.domain, SeededRandomness(0, "nonces")
         domain.founded = world.state, world.hosts[0].module.membership.installed_domain.hash
-        session = domain.session("front-end")
-        earlier, later = world.hosts[0].peer(), world.hosts[1].peer()
+        session = domain.negotiate_session("front-end")
+        earlier, later = world.hosts[0].connect_operator(), world.hosts[1].connect_operator()
         earlier.attach(session, randomness.generate_bytes(16))
         later.attach(
             session, build_nonce_advertising_formats(randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES))
         )
         with pytest.raises(ProcessesTooOld, match="front-end"):
-            await upgrade.raised()
+            await upgrade.raise_level()
         earlier.handler.on_channel_close()
         told = await upgrade.levels.read_status()
         assert [(one.name, one.newest) for one in told.services] == [("front-end", MAX_SUPPORTED_FORMAT_LEVEL)]
-        assert await upgrade.raised() == MAX_SUPPORTED_FORMAT_LEVEL
+        assert await upgrade.raise_level() == MAX_SUPPORTED_FORMAT_LEVEL
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
-def test_a_level_that_the_coordinator_does_not_read_is_refused() -> None:
+def test_a_level_that_the_coordinator_does_not_support_is_rejected() -> None:
     """The modules may be newer than it."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         with pytest.raises(ProcessesTooOld):
-            await upgrade.raised(MAX_SUPPORTED_FORMAT_LEVEL + 1)
+            await upgrade.raise_level(MAX_SUPPORTED_FORMAT_LEVEL + 1)
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
 def test_modules_learn_the_level_again_after_a_restart() -> None:
     """Within a round of the coordinator, also if another coordinator raised it."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         running = asyncio.create_task(upgrade.levels.run())
         upgrade.stored.now = MAX_SUPPORTED_FORMAT_LEVEL
         await upgrade.replace_module(0, ModuleHandler)
@@ -189,7 +189,7 @@ def test_modules_learn_the_level_again_after_a_restart() -> None:
         permitted.require_at_least(MAX_SUPPORTED_FORMAT_LEVEL)
         running.cancel()
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
 def test_a_coordinator_without_a_repository_of_levels_refuses() -> None:
@@ -198,12 +198,12 @@ def test_a_coordinator_without_a_repository_of_levels_refuses() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         with pytest.raises(FormatLevelError):
-            await fetch_format_levels(world.network.of(world.operator), "coordinator")
+            await fetch_format_levels(world.network.make_node(world.operator), "coordinator")
 
     run_coordination_scenario(scenario)
 
 
-def over_sha256(approved: change_request.ApprovedRequest, key: Path) -> change_request.ApprovedRequest:
+def sign_with_sha256(approved: change_request.ApprovedRequest, key: Path) -> change_request.ApprovedRequest:
     """Return the request with a signature as ``ssh-keygen -O hashalg=sha256`` makes it."""
     command = [
         "ssh-keygen",
@@ -224,37 +224,37 @@ def over_sha256(approved: change_request.ApprovedRequest, key: Path) -> change_r
 def test_links_wait_for_the_level() -> None:
     """Earlier versions do not know the permission, and could not follow the domain any more."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         domain = upgrade.world.domain
         link = Operator.from_public_key("host-b", domain.keys["carrier"].public_key, frozenset({Permission.LINK}))
         with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
             await upgrade.levels.require_format_level_for_request(
-                AbandonDomainTokenRequest(domain.approved(AddOperator(link)))
+                AbandonDomainTokenRequest(domain.make_approved_request(AddOperator(link)))
             )
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)
 
 
 def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_path: Path) -> None:
     """They would stop every earlier member, front end and service from following the domain."""
 
-    async def scenario(upgrade: Upgrading) -> None:
+    async def scenario(upgrade: UpgradeScenario) -> None:
         domain = upgrade.world.domain
         key = tmp_path / "key"
         key.touch(0o600)
         key.write_bytes(domain.keys["officer"].dump())
-        approved = change_request.APPROVED_REQUEST_CODEC.decode(domain.approved(AddDomainKey()))
-        unusual = change_request.APPROVED_REQUEST_CODEC.encode(over_sha256(approved, key))
+        approved = change_request.APPROVED_REQUEST_CODEC.decode(domain.make_approved_request(AddDomainKey()))
+        unusual = change_request.APPROVED_REQUEST_CODEC.encode(sign_with_sha256(approved, key))
         made = domain.hosts[0].call(messages.Propose(unusual))
         assert isinstance(made, messages.DomainTokenResponse), made
         submission = sign_request_to_install_token(made.token, domain.operators["officer"].id, domain.keys["officer"])
         for request in (submission, AbandonDomainTokenRequest(unusual)):
             with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
                 await upgrade.levels.require_format_level_for_request(request)
-        await upgrade.levels.require_format_level_for_request(upgrade.world.request())
+        await upgrade.levels.require_format_level_for_request(upgrade.world.make_install_request())
         with pytest.raises(FormatError):
             await upgrade.levels.require_format_level_for_request(AbandonDomainTokenRequest(b""))
         upgrade.stored.now = 2
         await upgrade.levels.require_format_level_for_request(submission)
 
-    upgrading(scenario)
+    run_upgrade_scenario(scenario)

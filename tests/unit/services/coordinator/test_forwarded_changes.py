@@ -55,7 +55,7 @@ class Repository:
         self.written += change.aliases
 
 
-def written(repository: Repository, *modules: Module) -> tuple[list[Any], list[str]]:
+def collect_written_changes(repository: Repository, *modules: Module) -> tuple[list[Any], list[str]]:
     """Return what is written within some rounds, and the reported events."""
     events: list[str] = []
 
@@ -77,27 +77,27 @@ def written(repository: Repository, *modules: Module) -> tuple[list[Any], list[s
 
 def test_each_change_is_written_once() -> None:
     """However many there are, also beside a module that does not answer."""
-    assert written(Repository(), Module(0), Module(5)) == ([1, 2, 3, 4, 5], [])
+    assert collect_written_changes(Repository(), Module(0), Module(5)) == ([1, 2, 3, 4, 5], [])
 
 
-def test_nobody_else_can_have_changes_written() -> None:
+def test_changes_from_other_sources_are_not_written() -> None:
     """Whoever is between the coordinator and a module could destroy keys."""
-    assert written(Repository(), Module(1, signing=OTHER)) == ([], ["key_use_not_signed"] * 4)
+    assert collect_written_changes(Repository(), Module(1, signing=OTHER)) == ([], ["key_use_not_signed"] * 4)
 
 
-def test_earlier_modules_are_not_asked() -> None:
+def test_older_modules_are_not_queried() -> None:
     """They would close the connection."""
     module = Module(1, level=2)
-    assert written(Repository(), module) == ([], [])
+    assert collect_written_changes(Repository(), module) == ([], [])
     assert module.asked == []
 
 
 def test_a_key_that_has_changed_since_does_not_hold_up_others() -> None:
     """Its next use is written."""
-    assert written(Repository(ConflictError("changed")), Module(3)) == ([2, 3], [])
+    assert collect_written_changes(Repository(ConflictError("changed")), Module(3)) == ([2, 3], [])
 
 
-def test_nothing_is_lost_while_the_repository_is_away() -> None:
+def test_nothing_is_lost_while_the_repository_is_unavailable() -> None:
     """It is written in a later round."""
-    changes, events = written(Repository(None, RepositoryUnavailable("away")), Module(3))
+    changes, events = collect_written_changes(Repository(None, RepositoryUnavailable("away")), Module(3))
     assert (sorted(set(changes)), events) == ([1, 2, 3], ["key_use_not_written"])

@@ -12,7 +12,7 @@ TIMEOUT_SECONDS = 60.0
 """Seconds in virtual time."""
 
 
-def hidden(world: CoordinationWorld, *numbers: int) -> bytes:
+def make_hidden_token(world: CoordinationWorld, *numbers: int) -> bytes:
     """Return a token that these modules promised, and that exists nowhere else."""
     token = world.domain.propose(AddDomainKey())
     for number in numbers:
@@ -24,35 +24,35 @@ def test_a_token_that_only_modules_know_is_installed() -> None:
     """So neither an attacker nor the loss of a host can block the domain."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        token = hidden(world, 0, 1)
+        token = make_hidden_token(world, 0, 1)
         await world.start_coordinator()
         async with asyncio.timeout(TIMEOUT_SECONDS):
-            await world.until(lambda: world.versions == [1, 1])
-            await world.until(lambda: world.published == {1: token})
-            await world.install(world.request())
+            await world.wait_until(lambda: world.versions == [1, 1])
+            await world.wait_until(lambda: world.published_tokens == {1: token})
+            await world.install(world.make_install_request())
         assert world.versions == [2, 2]
 
     run_coordination_scenario(scenario)
 
 
-async def given_up(world: CoordinationWorld, token: bytes) -> None:
+async def abandon_pending_token(world: CoordinationWorld, token: bytes) -> None:
     """Have a quorum abandon the token in flight."""
-    approved = world.domain.approved(AbandonPendingDomainToken(sha256(token), ()))
-    await world.operator.start(abandon_installation(world.network.of(world.operator), "coordinator", approved))
+    approved = world.domain.make_approved_request(AbandonPendingDomainToken(sha256(token), ()))
+    await world.operator.start(abandon_installation(world.network.make_node(world.operator), "coordinator", approved))
 
 
 def test_a_quorum_resolves_promises_of_two_hidden_tokens() -> None:
     """It abandons one, and the other is installed."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        tokens = {hidden(world, number) for number in (0, 1)}
+        tokens = {make_hidden_token(world, number) for number in (0, 1)}
         await world.start_coordinator()
         async with asyncio.timeout(TIMEOUT_SECONDS):
-            await world.until(lambda: "save promise" in world.steps)
+            await world.wait_until(lambda: "save promise" in world.steps)
             (first,) = [one.token for one in await world.tokens.list_accepted_domain_tokens()]
-            await given_up(world, first)
+            await abandon_pending_token(world, first)
             (second,) = tokens - {first}
-            await world.until(lambda: world.published == {1: second})
+            await world.wait_until(lambda: world.published_tokens == {1: second})
         assert world.versions == [1, 1]
 
     run_coordination_scenario(scenario)
@@ -63,12 +63,12 @@ def test_a_competing_token_costs_one_more_quorum() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        rival, request = hidden(world, 1), world.request()
+        rival, request = make_hidden_token(world, 1), world.make_install_request()
         async with asyncio.timeout(TIMEOUT_SECONDS):
             asking = asyncio.ensure_future(world.install(request))
-            await world.until(lambda: "save promise" in world.steps)
-            await given_up(world, request.token)
-            await world.until(lambda: world.published == {1: rival})
+            await world.wait_until(lambda: "save promise" in world.steps)
+            await abandon_pending_token(world, request.token)
+            await world.wait_until(lambda: world.published_tokens == {1: rival})
         asking.cancel()
 
     run_coordination_scenario(scenario)

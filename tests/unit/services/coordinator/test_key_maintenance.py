@@ -30,12 +30,12 @@ from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
 
-DAY = 86_400_000
-WEEK = 7 * DAY
+DAY_MS = 86_400_000
+WEEK_MS = 7 * DAY_MS
 
 
 @dataclass
-class Asked:
+class InProcessConnection:
     """A connection to a module in this process."""
 
     host: ModuleHost
@@ -58,9 +58,9 @@ class World:
     """A domain, its repository and a sweep."""
 
     def __init__(self, modules: int = 3) -> None:
-        self.domain = ModuleDomain(modules).with_key()
+        self.domain = ModuleDomain(modules).install_domain_key()
         self.repository = MemoryKeyRepository()
-        self.modules = [Asked(host) for host in self.domain.hosts]
+        self.modules = [InProcessConnection(host) for host in self.domain.hosts]
         self.events: list[tuple[str, dict[str, Any]]] = []
         self.sweep = KeySweeper(self.repository, self.repository, self.modules, self.report)
         self.front_end = FrontEnd(self.domain)
@@ -69,52 +69,56 @@ class World:
         """Record an event."""
         self.events.append((event, fields))
 
-    async def found(self) -> "World":
+    async def allow_writes(self) -> "World":
         """Make the repository accept records under the domain key."""
         await self.repository.allow_writes(self.domain.state.newest_key_id, 1)
         return self
 
-    async def do(self, operation: str, key: KeyId | None, **members: Any) -> dict[str, Any]:
+    async def execute(self, operation: str, key: KeyId | None, **members: Any) -> dict[str, Any]:
         """Execute an operation and store its changes."""
-        record = () if key is None else (await self.record(key),)
-        outcome = self.front_end.single(operation, json.dumps(members).encode(), *record)
+        record = () if key is None else (await self.read_record(key),)
+        outcome = self.front_end.submit_one(operation, json.dumps(members).encode(), *record)
         assert outcome.code == "", (outcome.code, outcome.message)
         assert isinstance(outcome.change, KeyTransaction)
         await self.repository.apply(outcome.change)
         answer: dict[str, Any] = json.loads(bytes(outcome.body) or b"{}")
         return answer
 
-    async def key(self, *, scheduled: bool) -> KeyId:
+    async def create_key(self, *, scheduled: bool) -> KeyId:
         """Create a key with an alias."""
-        key = KeyId((await self.do("CreateKey", None))["KeyMetadata"]["KeyId"])
-        await self.do("CreateAlias", key, AliasName=f"alias/{key}", TargetKeyId=key)
+        key = KeyId((await self.execute("CreateKey", None))["KeyMetadata"]["KeyId"])
+        await self.execute("CreateAlias", key, AliasName=f"alias/{key}", TargetKeyId=key)
         if scheduled:
-            await self.do("ScheduleKeyDeletion", key, KeyId=key, PendingWindowInDays=7)
+            await self.execute("ScheduleKeyDeletion", key, KeyId=key, PendingWindowInDays=7)
         return key
 
-    async def record(self, key: KeyId) -> KeyRecord:
+    async def read_record(self, key: KeyId) -> KeyRecord:
         """Return the key's record."""
         record = await self.repository.get_record(key)
         assert record is not None
         return record
 
-    async def rotating(self) -> KeyId:
+    async def create_rotating_key(self) -> KeyId:
         """Create a key that is rotated every 90 days."""
-        key = KeyId((await self.do("CreateKey", None))["KeyMetadata"]["KeyId"])
-        await self.do("EnableKeyRotation", key, KeyId=key, RotationPeriodInDays=90)
+        key = KeyId((await self.execute("CreateKey", None))["KeyMetadata"]["KeyId"])
+        await self.execute("EnableKeyRotation", key, KeyId=key, RotationPeriodInDays=90)
         return key
 
-    async def versions(self, key: KeyId) -> tuple[KeyVersion, ...]:
+    async def list_versions(self, key: KeyId) -> tuple[KeyVersion, ...]:
         """Return the versions of a key."""
-        return decode_metadata(self.domain.hosts[0].module.vault.open_metadata((await self.record(key)).head)).versions
+        return decode_metadata(
+            self.domain.hosts[0].module.vault.open_metadata((await self.read_record(key)).head)
+        ).versions
 
-    async def marked(self, key: KeyId) -> bool:
+    async def is_deleted(self, key: KeyId) -> bool:
         """Whether the key was deleted."""
         return bool(
-            decode_metadata(self.domain.hosts[0].module.vault.open_metadata((await self.record(key)).head)).shredded
+            decode_metadata(
+                self.domain.hosts[0].module.vault.open_metadata((await self.read_record(key)).head)
+            ).shredded
         )
 
-    async def names(self) -> list[str]:
+    async def list_alias_names(self) -> list[str]:
         """Return the alias names in the index."""
         return [name for name, _ in await self.repository.list_aliases(ACCOUNT, REGION, "alias/", 100)]  # type: ignore[arg-type]
 
@@ -123,15 +127,15 @@ def test_only_keys_that_are_due_are_deleted() -> None:
     """This covers several pages. Their aliases become free, and a second sweep changes nothing."""
 
     async def scenario() -> None:
-        world = await World().found()
-        kept = [await world.key(scheduled=False) for _ in range(KEYS_PER_PAGE)]
-        due = [await world.key(scheduled=True) for _ in range(3)]
+        world = await World().allow_writes()
+        kept = [await world.create_key(scheduled=False) for _ in range(KEYS_PER_PAGE)]
+        due = [await world.create_key(scheduled=True) for _ in range(3)]
         assert await world.sweep.sweep() == 0
-        world.domain.clock.time += WEEK
+        world.domain.clock.time += WEEK_MS
         assert await world.sweep.sweep() == len(due)
-        assert [await world.marked(key) for key in due] == [True] * len(due)
-        assert not any([await world.marked(key) for key in kept])
-        assert set(await world.names()) == {f"alias/{key}" for key in kept}
+        assert [await world.is_deleted(key) for key in due] == [True] * len(due)
+        assert not any([await world.is_deleted(key) for key in kept])
+        assert set(await world.list_alias_names()) == {f"alias/{key}" for key in kept}
         assert await world.sweep.sweep() == 0
         assert world.events == [("keys_ended", {"count": len(due)})]
 
@@ -143,9 +147,9 @@ def test_a_deletion_needs_two_members(down: tuple[int, ...], ended: int) -> None
     """Any two of three are enough. With only one, the next sweep retries."""
 
     async def scenario() -> None:
-        world = await World().found()
-        key = await world.key(scheduled=True)
-        world.domain.clock.time += WEEK
+        world = await World().allow_writes()
+        key = await world.create_key(scheduled=True)
+        world.domain.clock.time += WEEK_MS
         for number in down:
             world.modules[number].up = False
         if len(down) == len(world.modules):
@@ -153,11 +157,11 @@ def test_a_deletion_needs_two_members(down: tuple[int, ...], ended: int) -> None
                 await world.sweep.sweep()
         else:
             assert await world.sweep.sweep() == ended
-        assert await world.marked(key) is bool(ended)
+        assert await world.is_deleted(key) is bool(ended)
         for module in world.modules:
             module.up = True
         assert await world.sweep.sweep() == 1 - ended
-        assert await world.marked(key)
+        assert await world.is_deleted(key)
 
     simulate(scenario, seed=1)
 
@@ -166,16 +170,18 @@ def test_a_removed_module_does_not_block_deletions() -> None:
     """It may still run, and be the first one that is asked."""
 
     async def scenario() -> None:
-        world = await World().found()
-        key = await world.key(scheduled=True)
-        world.domain.clock.time += WEEK
+        world = await World().allow_writes()
+        key = await world.create_key(scheduled=True)
+        world.domain.clock.time += WEEK_MS
         leaving = world.domain.hosts.pop()
         token = world.domain.propose(RemoveMember(leaving.member.id))
-        assert isinstance(leaving.call(Ingest(token, world.domain.promises(token))), InstallationResponse)
+        assert isinstance(
+            leaving.call(Ingest(token, world.domain.collect_install_promises(token))), InstallationResponse
+        )
         world.domain.install(token)
         world.modules.reverse()
         assert await world.sweep.sweep() == 1
-        assert await world.marked(key)
+        assert await world.is_deleted(key)
 
     simulate(scenario, seed=1)
 
@@ -184,11 +190,11 @@ def test_the_only_member_deletes_keys_alone() -> None:
     """No second member can confirm."""
 
     async def scenario() -> None:
-        world = await World(1).found()
-        key = await world.key(scheduled=True)
-        world.domain.clock.time += WEEK
+        world = await World(1).allow_writes()
+        key = await world.create_key(scheduled=True)
+        world.domain.clock.time += WEEK_MS
         assert await world.sweep.sweep() == 1
-        assert await world.marked(key)
+        assert await world.is_deleted(key)
 
     simulate(scenario, seed=1)
 
@@ -197,12 +203,12 @@ def test_a_key_that_changed_since_is_left_for_the_next_sweep() -> None:
     """The change applies only to the record that was read, so two coordinators delete a key once."""
 
     async def scenario() -> None:
-        world = await World().found()
-        key = await world.key(scheduled=True)
-        world.domain.clock.time += WEEK
+        world = await World().allow_writes()
+        key = await world.create_key(scheduled=True)
+        world.domain.clock.time += WEEK_MS
         other = KeySweeper(world.repository, world.repository, world.modules, world.report)
         assert sorted(await asyncio.gather(world.sweep.sweep(), other.sweep())) == [0, 1]
-        assert await world.marked(key)
+        assert await world.is_deleted(key)
         assert sum(isinstance(one, EndDue) for module in world.modules for one in module.asked) >= 1
 
     simulate(scenario, seed=1)
@@ -212,17 +218,17 @@ def test_only_keys_that_are_due_are_rotated_and_only_once() -> None:
     """Any single module can do it. If two coordinators sweep at once, the repository accepts one change."""
 
     async def scenario() -> None:
-        world = await World().found()
-        kept, *due = [await world.key(scheduled=False), *[await world.rotating() for _ in range(3)]]
+        world = await World().allow_writes()
+        kept, *due = [await world.create_key(scheduled=False), *[await world.create_rotating_key() for _ in range(3)]]
         assert await world.sweep.sweep() == 0
-        world.domain.clock.time += 90 * DAY
+        world.domain.clock.time += 90 * DAY_MS
         world.modules[0].up = world.modules[1].up = False
         other = KeySweeper(world.repository, world.repository, world.modules, world.report)
         assert sum(await asyncio.gather(world.sweep.sweep(), other.sweep())) == len(due)
-        assert [[version.kind for version in await world.versions(key)] for key in due] == [
+        assert [[version.kind for version in await world.list_versions(key)] for key in due] == [
             ["CREATED", "AUTOMATIC"]
         ] * 3
-        assert len(await world.versions(kept)) == 1
+        assert len(await world.list_versions(kept)) == 1
         assert await world.sweep.sweep() == 0
         told = [fields["count"] for event, fields in world.events if event == "keys_rotated"]
         refused = [event for event, _ in world.events if event == "key_not_rotated"]
@@ -235,20 +241,20 @@ def test_a_rotation_that_was_not_stored_is_repeated() -> None:
     """Until then, the key keeps its newest version."""
 
     async def scenario() -> None:
-        world = await World().found()
-        key = await world.rotating()
-        world.domain.clock.time += 90 * DAY
-        fenced = KeySweeper(world.repository, Refusing(), world.modules, world.report)
+        world = await World().allow_writes()
+        key = await world.create_rotating_key()
+        world.domain.clock.time += 90 * DAY_MS
+        fenced = KeySweeper(world.repository, RejectingRepository(), world.modules, world.report)
         assert await fenced.sweep() == 0
-        assert len(await world.versions(key)) == 1
+        assert len(await world.list_versions(key)) == 1
         assert await world.sweep.sweep() == 1
-        assert len(await world.versions(key)) == 2
+        assert len(await world.list_versions(key)) == 2
 
     simulate(scenario, seed=1)
 
 
 @dataclass
-class Other:
+class FixedResponseConnection:
     """A connection that returns the same answer to every request."""
 
     answers: dict[type[Request], Response]
@@ -260,30 +266,30 @@ class Other:
 
 @pytest.mark.parametrize("asked", [AttestDue, RotateDue])
 @pytest.mark.parametrize("answer", [ScheduledRotationResponse(()), ExpiryStatementsResponse(())])
-def test_an_unexpected_answer_is_refused(asked: type[Request], answer: Response) -> None:
+def test_an_unexpected_response_is_rejected(asked: type[Request], answer: Response) -> None:
     """It has another type, or a wrong number of results."""
 
     async def scenario() -> None:
-        world = await World().found()
-        await world.key(scheduled=False)
-        module = Other({AttestDue: ExpiryStatementsResponse((b"",)), asked: answer})
+        world = await World().allow_writes()
+        await world.create_key(scheduled=False)
+        module = FixedResponseConnection({AttestDue: ExpiryStatementsResponse((b"",)), asked: answer})
         with pytest.raises(FormatError, match="unexpected response"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 
     simulate(scenario, seed=1)
 
 
-def test_a_sweep_begins_every_hour_and_gives_way() -> None:
+def test_a_sweep_begins_every_hour_and_backs_off_on_a_slow_module() -> None:
     """On a slow module it takes longer, and rests for longer."""
 
     async def scenario() -> None:
-        world = await World().found()
+        world = await World().allow_writes()
         for _ in range(KEYS_PER_PAGE + 1):
-            await world.key(scheduled=False)
+            await world.create_key(scheduled=False)
         times: list[float] = []
         now = asyncio.get_running_loop().time
 
-        class Slow(Asked):
+        class Slow(InProcessConnection):
             async def send_admin_request(self, request: Request) -> Response:
                 times.append(now())
                 await asyncio.sleep(1)
@@ -297,7 +303,7 @@ def test_a_sweep_begins_every_hour_and_gives_way() -> None:
     simulate(scenario, seed=1, horizon=2 * SWEEP_INTERVAL_SECONDS)
 
 
-class Refusing:
+class RejectingRepository:
     """A repository that refuses every change."""
 
     async def apply(self, change: KeyTransaction) -> None:

@@ -21,13 +21,13 @@ MEMBERS = (
 STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", MEMBERS, 0)
 
 
-def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
+def test_metrics_show_the_installed_version_and_pending_members() -> None:
     """Members alone have samples, as long as they are members."""
     metrics = DomainMetrics()
-    assert not measured(metrics)
+    assert not read_samples(metrics)
     metrics.observe(STATUS, detect_overdue_domain_change(STATUS, 1, 0))
     metrics.set_tamper_rejection_count("module-1", 2)
-    assert measured(metrics) == {
+    assert read_samples(metrics) == {
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 4,
         ("keystead_installation_delayed",): 1,
@@ -39,7 +39,7 @@ def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
         ("keystead_records_altered", "module-2"): 0,
     }
     metrics.observe(msgspec.structs.replace(STATUS, in_flight=None, modules=MEMBERS[:1]), None)
-    assert measured(metrics) == {
+    assert read_samples(metrics) == {
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 0,
         ("keystead_installation_delayed",): 0,
@@ -49,12 +49,12 @@ def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
     }
 
 
-def measured(metrics: DomainMetrics) -> dict[tuple[str, ...], float]:
+def read_samples(metrics: DomainMetrics) -> dict[tuple[str, ...], float]:
     """Return the value of each sample by metric and labels."""
     return {(sample.metric, *sample.labels): sample.value for sample in metrics.collect_samples()}
 
 
-def test_a_notice_is_logged_and_posted() -> None:
+def test_a_notification_is_logged_and_posted() -> None:
     """With the same fields."""
     logged: list[tuple[str, dict[str, object]]] = []
     posted: list[bytes] = []
@@ -66,7 +66,7 @@ def test_a_notice_is_logged_and_posted() -> None:
     assert (event, fields["refused"]) == ("records_altered", 2)
 
 
-def test_a_receiver_beyond_this_host_without_https_is_refused_and_not_repeated() -> None:
+def test_a_remote_webhook_without_https_is_rejected_without_quoting_its_url() -> None:
     """A URL may hold a secret."""
     with pytest.raises(OperatorError, match="must use https") as refused:
         create_webhooks(["http://hooks.example/secret"], SystemRandomness(), lambda *_, **__: None)

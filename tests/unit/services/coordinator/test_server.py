@@ -20,7 +20,7 @@ from tests.simulators.coordination import CoordinationWorld, run_coordination_sc
 from tests.simulators.simulated_host import SimProcess
 
 
-class Listening(ChannelHandler):
+class RecordingHandler(ChannelHandler):
     """A handler that records messages."""
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class Listening(ChannelHandler):
         self.ended = True
 
 
-class Scripted(Listening):
+class ScriptedServer(RecordingHandler):
     """A server that answers every request with the same bytes, or not at all, or closes the channel."""
 
     def __init__(self, answer: bytes | None, *, closes: bool = False) -> None:
@@ -59,10 +59,10 @@ class Scripted(Listening):
             self.channel.close()
 
 
-async def connected(world: CoordinationWorld) -> tuple[Channel, Listening]:
+async def connect_to_coordinator(world: CoordinationWorld) -> tuple[Channel, RecordingHandler]:
     """Connect to the coordinator."""
-    handler = Listening()
-    return await world.network.of(world.operator).connect("coordinator", handler), handler
+    handler = RecordingHandler()
+    return await world.network.make_node(world.operator).connect("coordinator", handler), handler
 
 
 @pytest.mark.parametrize("message", [b"", b"garbage", REQUEST_CODEC.encode(DomainStatusRequest()) + b"\x00"])
@@ -71,12 +71,12 @@ def test_an_invalid_request_closes_the_connection(message: bytes) -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        channel, handler = await connected(world)
+        channel, handler = await connect_to_coordinator(world)
         channel.send(message)
         channel.send(message)
-        await world.until(lambda: handler.ended)
+        await world.wait_until(lambda: handler.ended)
         assert handler.heard == []
-        assert (await world.status()).version == 0
+        assert (await world.fetch_domain_status()).version == 0
 
     run_coordination_scenario(scenario)
 
@@ -86,10 +86,10 @@ def test_too_many_waiting_requests_close_the_connection() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        channel, handler = await connected(world)
+        channel, handler = await connect_to_coordinator(world)
         for _ in range(MAX_QUEUED_REQUESTS + 2):
             channel.send(REQUEST_CODEC.encode(WaitForDomainVersionRequest(7)))
-        await world.until(lambda: handler.ended)
+        await world.wait_until(lambda: handler.ended)
 
     run_coordination_scenario(scenario)
 
@@ -99,7 +99,7 @@ def test_an_unreachable_repository_is_reported() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        request = world.request()
+        request = world.make_install_request()
         works = world.tokens.save_submitted_domain_token
 
         async def fails(submission: TokenSubmission) -> None:
@@ -114,18 +114,18 @@ def test_an_unreachable_repository_is_reported() -> None:
     run_coordination_scenario(scenario)
 
 
-async def scripted(world: CoordinationWorld, answer: bytes | None, *, closes: bool = False) -> None:
+async def start_scripted_server(world: CoordinationWorld, answer: bytes | None, *, closes: bool = False) -> None:
     """Replace the coordinator by a scripted server."""
     process = SimProcess("impostor", world.loop)
 
     async def listen() -> None:
-        await world.network.of(process).listen("coordinator", lambda: Scripted(answer, closes=closes))
+        await world.network.make_node(process).listen("coordinator", lambda: ScriptedServer(answer, closes=closes))
 
     await process.start(listen())
 
 
 REQUEST = InstallDomainTokenRequest(b"token", b"o" * 16, b"signature")  # type: ignore[arg-type]
-ANSWERS_TO_NOTHING = {
+INVALID_RESPONSES = {
     "no answer": (None, PeerUnavailable),
     "garbage": (b"garbage", Refusal),
     "an answer to another request": (
@@ -135,17 +135,17 @@ ANSWERS_TO_NOTHING = {
 }
 
 
-@pytest.mark.parametrize("name", ANSWERS_TO_NOTHING)
-def test_a_client_accepts_only_a_matching_answer(name: str) -> None:
+@pytest.mark.parametrize("name", INVALID_RESPONSES)
+def test_a_client_accepts_only_a_matching_response(name: str) -> None:
     """Missing, malformed and unexpected answers are errors, within a time limit."""
-    answer, error = ANSWERS_TO_NOTHING[name]
+    answer, error = INVALID_RESPONSES[name]
 
     async def scenario(world: CoordinationWorld) -> None:
-        await scripted(world, answer)
+        await start_scripted_server(world, answer)
         begun = world.loop.time()
         for ask in (fetch_status, lambda network, address: install_domain_token(network, address, REQUEST)):
             with pytest.raises(error):
-                await ask(world.network.of(world.operator), "coordinator")
+                await ask(world.network.make_node(world.operator), "coordinator")
         assert world.loop.time() - begun < 2 * RESPONSE_TIMEOUT_SECONDS + 1
 
     run_coordination_scenario(scenario)
@@ -155,10 +155,10 @@ def test_a_client_reports_a_lost_connection_at_once() -> None:
     """This applies before and after an answer."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        network = world.network.of(world.operator)
+        network = world.network.make_node(world.operator)
         with pytest.raises(PeerUnavailable):
             await fetch_status(network, "coordinator")
-        await scripted(world, None, closes=True)
+        await start_scripted_server(world, None, closes=True)
         with pytest.raises(PeerUnavailable):
             await fetch_status(network, "coordinator")
 
@@ -169,12 +169,12 @@ def test_a_client_waits_for_a_coordinator_that_starts() -> None:
     """A token can be submitted before the coordinator listens, but the client does not wait forever."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        request = world.request()
+        request = world.make_install_request()
         asking = asyncio.ensure_future(world.install(request))
         await asyncio.sleep(1)
         await world.start_coordinator()
         assert (await asking).version == 1
         with pytest.raises(PeerUnavailable):
-            await install_domain_token(world.network.of(world.operator), "nowhere", request)
+            await install_domain_token(world.network.make_node(world.operator), "nowhere", request)
 
     run_coordination_scenario(scenario)

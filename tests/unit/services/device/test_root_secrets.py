@@ -24,7 +24,7 @@ from tests.simulators.soft_hsm import PASSWORD, UnreliableHsm, make_tokens
 CONTENT = b"who the module is"
 BUSY, UNKNOWN, GONE, REFUSED = 0x06, 0x12, 0x32, 0x70
 """CKR_FUNCTION_FAILED, CKR_ATTRIBUTE_TYPE_INVALID, CKR_DEVICE_REMOVED and CKR_MECHANISM_INVALID."""
-DICE = SeededRandomness(1, "module")
+RANDOMNESS = SeededRandomness(1, "module")
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +50,7 @@ def restart(hsm: UnreliableHsm) -> None:
     pkcs11.lib(hsm.library).finalize()
 
 
-def token(
+def make_token_keys(
     hsm: UnreliableHsm, folder: Path, name: str = "one", *, label: str = "keys", pin: str = PASSWORD
 ) -> Pkcs11Token:
     """Return a module's keys in a token."""
@@ -61,26 +61,26 @@ def token(
 
 def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """The device has deleted its root secret. Until then the file opens after each restart."""
-    disk = MemoryDisk(DICE)
-    device = DirectDevice(token(hsm, tmp_path))
-    file = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE)
+    disk = MemoryDisk(RANDOMNESS)
+    device = DirectDevice(make_token_keys(hsm, tmp_path))
+    file = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
     file.save(CONTENT)
     old = disk.read(FILE_NAME)
     assert old is not None
     device.close()
-    opened = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE).read()
+    opened = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS).read()
     assert opened is not None
     assert bytes(opened.view) == CONTENT
     file.save_under_new_root_secret(CONTENT)
     assert RootSecretsInHsm(Hsm(device)).load_secrets().keys() == {2}
     disk.write(FILE_NAME, old)
     with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
-        ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE)
+        ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
 
 
 def test_a_root_secret_cannot_be_read(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Not even by a person with the PIN."""
-    device = token(hsm, tmp_path, "secret")
+    device = make_token_keys(hsm, tmp_path, "secret")
     device.create_root_secret(1)
     with pytest.raises(pkcs11.exceptions.AttributeSensitive):
         device.get_root_secret(1)[Attribute.VALUE]
@@ -89,30 +89,30 @@ def test_a_root_secret_cannot_be_read(hsm: UnreliableHsm, tmp_path: Path) -> Non
 
 def test_modules_share_a_token(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Neither sees or destroys the keys of the other."""
-    token(hsm, tmp_path, "one-").create_root_secret(1)
+    make_token_keys(hsm, tmp_path, "one-").create_root_secret(1)
     restart(hsm)
-    other = token(hsm, tmp_path, "two-")
+    other = make_token_keys(hsm, tmp_path, "two-")
     other.create_root_secret(1)
     other.destroy_root_secret(1)
     assert other.list_root_secrets() == ()
     with pytest.raises(DeviceUnavailable, match="no root secret of generation 1"):
         other.get_root_secret(1)
     restart(hsm)
-    assert token(hsm, tmp_path, "one-").list_root_secrets() == (1,)
+    assert make_token_keys(hsm, tmp_path, "one-").list_root_secrets() == (1,)
 
 
-def test_a_module_says_that_its_keys_are_in_a_device(hsm: UnreliableHsm, tmp_path: Path) -> None:
+def test_a_module_reports_that_its_keys_are_in_a_device(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """It has the same identity after a restart."""
-    disk = MemoryDisk(DICE)
-    device = DirectDevice(token(hsm, tmp_path, "identity"))
-    first, again = (open_state_store(RootSecretsInHsm(Hsm(device)), disk, DICE).identity for _ in range(2))
+    disk = MemoryDisk(RANDOMNESS)
+    device = DirectDevice(make_token_keys(hsm, tmp_path, "identity"))
+    first, again = (open_state_store(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS).identity for _ in range(2))
     assert first.slot is RootSecretStorageKind.PKCS11
     assert first.fingerprint == again.fingerprint
 
 
 def test_a_lost_session_is_opened_again(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """The module notices nothing."""
-    device = DirectDevice(token(hsm, tmp_path, "lost"))
+    device = DirectDevice(make_token_keys(hsm, tmp_path, "lost"))
     secret = Hsm(device).create_root_secret(1)
     before = secret.compute_hmac(b"message")
     hsm.fail("C_SignInit", GONE)
@@ -120,9 +120,9 @@ def test_a_lost_session_is_opened_again(hsm: UnreliableHsm, tmp_path: Path) -> N
     assert device.disconnect_count == 1
 
 
-def test_a_busy_device_is_asked_again(hsm: UnreliableHsm, tmp_path: Path) -> None:
+def test_a_call_to_a_busy_device_is_retried(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """For a moment. Then the module learns why it gets no answer."""
-    device = DirectDevice(token(hsm, tmp_path, "busy"))
+    device = DirectDevice(make_token_keys(hsm, tmp_path, "busy"))
     secret = Hsm(device).create_root_secret(1)
     before = secret.compute_hmac(b"message")
     hsm.fail("C_SignInit", BUSY)
@@ -134,15 +134,15 @@ def test_a_busy_device_is_asked_again(hsm: UnreliableHsm, tmp_path: Path) -> Non
     assert "busy" in device.token.problem
 
 
-def test_a_device_without_the_mechanism_says_so(hsm: UnreliableHsm, tmp_path: Path) -> None:
+def test_a_missing_mechanism_is_reported(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """It is not asked again and again."""
-    device = DirectDevice(token(hsm, tmp_path, "old"))
+    device = DirectDevice(make_token_keys(hsm, tmp_path, "old"))
     secret = Hsm(device).create_root_secret(1)
-    calls = hsm.calls("C_SignInit")
+    calls = hsm.count_calls("C_SignInit")
     hsm.fail("C_SignInit", REFUSED)
     with pytest.raises(DeviceUnavailable, match="MechanismInvalid"):
         secret.compute_hmac(b"message")
-    assert hsm.calls("C_SignInit") == calls + 1
+    assert hsm.count_calls("C_SignInit") == calls + 1
 
 
 @pytest.mark.parametrize("manufacturer", ["cloudhsm", "yubihsm"])
@@ -152,7 +152,7 @@ def test_devices_with_templates_of_their_own_keep_root_secrets(
     """And as safely as others: they cannot be read, nor used for anything else."""
     getattr(hsm, f"emulate_{manufacturer}")()
     pin = f"kmsuser:{PASSWORD}" if manufacturer == "cloudhsm" else PASSWORD
-    keys = token(hsm, tmp_path, manufacturer, pin=pin)
+    keys = make_token_keys(hsm, tmp_path, manufacturer, pin=pin)
     secret = Hsm(DirectDevice(keys)).create_root_secret(1)
     assert len(secret.compute_hmac(b"message")) == 64
     key = keys.get_root_secret(1)
@@ -164,15 +164,17 @@ def test_devices_with_templates_of_their_own_keep_root_secrets(
 def test_a_key_goes_from_one_cloudhsm_to_another(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Which takes the same template for a key that was wrapped."""
     hsm.emulate_cloudhsm()
-    one, other = (token(hsm, tmp_path, label, label=label, pin=f"kmsuser:{PASSWORD}") for label in ("keys", "other"))
+    one, other = (
+        make_token_keys(hsm, tmp_path, label, label=label, pin=f"kmsuser:{PASSWORD}") for label in ("keys", "other")
+    )
     key = one.generate("shared")
     received = other.unwrap(one.wrap(key, other.get_public_key()), "shared")
     assert other.compute_mac(received, b"message") == one.compute_mac(key, b"message")
 
 
-def test_a_device_that_gives_a_secret_other_uses_keeps_none(hsm: UnreliableHsm, tmp_path: Path) -> None:
+def test_no_secret_is_stored_in_a_device_that_adds_key_usages(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """One that was left out of the template could bring out the secret."""
-    keys = token(hsm, tmp_path, "careless")
+    keys = make_token_keys(hsm, tmp_path, "careless")
     hsm.fail("C_GenerateKey", UNKNOWN)
     with pytest.raises(DeviceUnavailable):
         keys.create_root_secret(1)
@@ -181,9 +183,9 @@ def test_a_device_that_gives_a_secret_other_uses_keeps_none(hsm: UnreliableHsm, 
 
 def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """A renewal is refused as a whole, and succeeds later."""
-    disk = MemoryDisk(DICE)
-    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "away"))))
-    file = ModuleFile(slot, disk, DICE)
+    disk = MemoryDisk(RANDOMNESS)
+    slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "away"))))
+    file = ModuleFile(slot, disk, RANDOMNESS)
     file.save(CONTENT)
     before = disk.snapshot()
     hsm.fail("C_SignInit", REFUSED)
@@ -197,9 +199,9 @@ def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_pat
 
 def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """The next generation is deleted again."""
-    disk = MemoryDisk(DICE)
-    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "full"))))
-    file = ModuleFile(slot, disk, DICE)
+    disk = MemoryDisk(RANDOMNESS)
+    slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "full"))))
+    file = ModuleFile(slot, disk, RANDOMNESS)
     file.save(CONTENT)
     disk.writes_until_full = 0
     with pytest.raises(NotKept):
@@ -207,10 +209,10 @@ def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path:
     assert slot.load_secrets().keys() == {1}
 
 
-def test_a_deletion_that_fails_is_made_up_for(hsm: UnreliableHsm, tmp_path: Path) -> None:
+def test_a_failed_deletion_is_retried_later(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Until then the module signs no receipt of shredding."""
-    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "late"))))
-    file = ModuleFile(slot, MemoryDisk(DICE), DICE)
+    slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "late"))))
+    file = ModuleFile(slot, MemoryDisk(RANDOMNESS), RANDOMNESS)
     file.save(CONTENT)
     hsm.fail("C_DestroyObject", REFUSED, 2)
     file.save_under_new_root_secret(CONTENT)
@@ -223,33 +225,35 @@ def test_a_deletion_that_fails_is_made_up_for(hsm: UnreliableHsm, tmp_path: Path
 def test_a_wrong_pin_is_tried_once(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Also after restarts. Another PIN in the file is tried."""
     with pytest.raises(OperatorError, match="does not accept the PIN: PinIncorrect"):
-        token(hsm, tmp_path, pin="wrong").connect()
-    calls = hsm.calls("C_Login")
+        make_token_keys(hsm, tmp_path, pin="wrong").connect()
+    calls = hsm.count_calls("C_Login")
     for _ in range(2):
         restart(hsm)
         with pytest.raises(OperatorError, match="refused the PIN"):
-            token(hsm, tmp_path).connect()
-    assert hsm.calls("C_Login") == calls
+            make_token_keys(hsm, tmp_path).connect()
+    assert hsm.count_calls("C_Login") == calls
     (tmp_path / "new").write_text(PASSWORD)
     (tmp_path / "new").rename(tmp_path / "pin")
-    token(hsm, tmp_path).connect()
+    make_token_keys(hsm, tmp_path).connect()
 
 
-def test_what_is_missing_is_named(hsm: UnreliableHsm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_errors_name_the_missing_token_device_library_or_pin(
+    hsm: UnreliableHsm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The token, the device, the library or the PIN."""
     with pytest.raises(OperatorError, match="no token with the label missing; there is keys, other"):
-        token(hsm, tmp_path, label="missing").connect()
+        make_token_keys(hsm, tmp_path, label="missing").connect()
     with pytest.raises(OperatorError, match=r"cannot use the PKCS #11 library /nowhere\.so"):
         Pkcs11Token("/nowhere.so", "keys", PinFile(tmp_path / "pin", HostDisk(tmp_path)), b"").connect()
     with pytest.raises(OperatorError, match="cannot read the PIN"):
         Pkcs11Token(hsm.library, "keys", PinFile(tmp_path / "none", HostDisk(tmp_path)), b"").connect()
     hsm.fail("C_OpenSession", GONE)
     with pytest.raises(OperatorError, match="does not answer: DeviceRemoved") as away:
-        token(hsm, tmp_path).connect()
+        make_token_keys(hsm, tmp_path).connect()
     assert away.value.is_transient
     (tmp_path / "empty").mkdir()
     (tmp_path / "empty.conf").write_text(f"directories.tokendir = {tmp_path / 'empty'}\n")
     monkeypatch.setitem(os.environ, "SOFTHSM2_CONF", str(tmp_path / "empty.conf"))
     restart(hsm)
     with pytest.raises(OperatorError, match="no device is there"):
-        token(hsm, tmp_path).connect()
+        make_token_keys(hsm, tmp_path).connect()

@@ -30,7 +30,7 @@ from keystead.key_requests.execution import ExecutedRequest
 from keystead.services.frontend.stages.lookup_events import LookupEventsStage
 from keystead.transport.clients.event_reader_client import EventReaderClient
 from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
-from tests.simulators.parties import module
+from tests.simulators.parties import make_module_identity
 
 Tamper = Callable[[AuditTrailEvents], AuditTrailEvents]
 
@@ -40,20 +40,20 @@ def lookup(tmp_path: Path) -> EventLookupHost:
     """Return a host on which two accounts have used keys."""
     lookup = EventLookupHost(tmp_path)
     for account in (ACCOUNT, SECOND_ACCOUNT):
-        key = lookup.key(account)
+        key = lookup.create_key(account)
         for _ in range(4):
             lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ=="}, key, account=account)
     lookup.look_up()
     return lookup
 
 
-def permit(lookup: EventLookupHost) -> bytes:
+def obtain_permit(lookup: EventLookupHost) -> bytes:
     """Return the permit that a front end gets for a customer's request."""
-    _, executed = lookup.permit()
-    return permitted(executed)
+    _, executed = lookup.authorize_event_request()
+    return extract_permit(executed)
 
 
-def permitted(executed: ExecutedRequest) -> bytes:
+def extract_permit(executed: ExecutedRequest) -> bytes:
     """Return the permit in a module's answer."""
     return json.decode(executed.outcome.body, type=EventAuthorizationResponse).permit
 
@@ -63,23 +63,26 @@ def read(lookup: EventLookupHost, permit: bytes) -> tuple[AuditTrailEvents, ...]
     return RESPONSE_CODEC.decode(asyncio.run(lookup.reader.handle_request(permit)))
 
 
-def uses(found: tuple[AuditTrailEvents, ...]) -> list[AccountRecords]:
+def decode_records(found: tuple[AuditTrailEvents, ...]) -> list[AccountRecords]:
     """Return everything that an answer has."""
     return [ACCOUNT_RECORDS_CODEC.decode(encoded) for trail in found for encoded in trail.uses]
 
 
-def test_a_permit_opens_one_account(lookup: EventLookupHost) -> None:
+def test_a_permit_gives_access_to_one_account(lookup: EventLookupHost) -> None:
     """Nothing in the answer is about another one."""
-    found = read(lookup, permit(lookup))
-    assert {one.account for one in uses(found)} == {ACCOUNT}
+    found = read(lookup, obtain_permit(lookup))
+    assert {one.account for one in decode_records(found)} == {ACCOUNT}
     assert SECOND_ACCOUNT.encode() not in RESPONSE_CODEC.encode(found)
 
 
-def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
+def forge_permits(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
     """Return what a captured front end could show in place of a permit for another account."""
-    own, host = permit(lookup), lookup.hosts["module-1"].module.identity
+    own, host = obtain_permit(lookup), lookup.hosts["module-1"].module.identity
     now = lookup.domain.clock.now()
-    page, stranger = EventPageRequest(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
+    page, stranger = (
+        EventPageRequest(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50),
+        make_module_identity("stranger"),
+    )
     statement = SIGNED_CHAIN_HEAD_CODEC.encode(
         SignedAuditChainHead(host.id, now + 1000, SECOND_ACCOUNT, HEAD_OF_EMPTY_HASH_CHAIN, 0),
         host.signing.sign_ed25519,
@@ -104,13 +107,13 @@ def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
 
 
 def test_no_other_permit_is_accepted(lookup: EventLookupHost) -> None:
-    for error, shown in forged(lookup).values():
+    for error, shown in forge_permits(lookup).values():
         with pytest.raises(error):
             read(lookup, shown)
 
 
 def test_a_permit_expires_with_the_proof_of_its_request(lookup: EventLookupHost) -> None:
-    own = permit(lookup)
+    own = obtain_permit(lookup)
     lookup.domain.clock.time += PROOF_LIFETIME_MS - 1
     read(lookup, own)
     lookup.domain.clock.time += 1
@@ -121,26 +124,30 @@ def test_a_permit_expires_with_the_proof_of_its_request(lookup: EventLookupHost)
 def test_a_permit_is_as_narrow_as_the_request(lookup: EventLookupHost) -> None:
     """It is for one page. With an attribute, not even other events of the same frame are shown."""
     first = lookup.look_up(MaxResults=2)
-    _, executed = lookup.permit(MaxResults=2, NextToken=first["NextToken"])
-    shown = [derive_event_id(use.id) for one in uses(read(lookup, permitted(executed))) for use in one.uses]
+    _, executed = lookup.authorize_event_request(MaxResults=2, NextToken=first["NextToken"])
+    shown = [
+        derive_event_id(use.id) for one in decode_records(read(lookup, extract_permit(executed))) for use in one.uses
+    ]
     assert len(shown) == 2
     assert not {*shown} & {event["EventId"] for event in first["Events"]}
-    _, executed = lookup.permit(LookupAttributes=[{"AttributeKey": "EventName", "AttributeValue": "CreateKey"}])
-    found = read(lookup, permitted(executed))
-    assert [len(one.uses) for one in uses(found)] == [1]
+    _, executed = lookup.authorize_event_request(
+        LookupAttributes=[{"AttributeKey": "EventName", "AttributeValue": "CreateKey"}]
+    )
+    found = read(lookup, extract_permit(executed))
+    assert [len(one.uses) for one in decode_records(found)] == [1]
     now = lookup.domain.clock.time // 1000
-    _, executed = lookup.permit(StartTime=now - 1)
-    times = [one.time // 1000 for one in uses(read(lookup, permitted(executed)))]
+    _, executed = lookup.authorize_event_request(StartTime=now - 1)
+    times = [one.time // 1000 for one in decode_records(read(lookup, extract_permit(executed)))]
     # The last one proves that no other is missing.
     assert [time < now - 1 for time in times] == [False] * (len(times) - 1) + [True]
 
 
-def without(place: int) -> Tamper:
+def omit_frame(place: int) -> Tamper:
     """Leave out a frame, counted from the newest."""
     return lambda one: replace(one, uses=one.uses[:place] + one.uses[place + 1 :])
 
 
-def changed(one: AuditTrailEvents) -> AuditTrailEvents:
+def replace_newest_caller(one: AuditTrailEvents) -> AuditTrailEvents:
     """Replace who used a key in the newest event."""
     if not one.uses:
         return one
@@ -149,29 +156,29 @@ def changed(one: AuditTrailEvents) -> AuditTrailEvents:
     return replace(one, uses=(ACCOUNT_RECORDS_CODEC.encode(denied), *one.uses[1:]))
 
 
-LIES: dict[str, Tamper] = {
-    "the newest event is left out": without(0),
-    "an event in between is left out": without(2),
+TAMPERINGS: dict[str, Tamper] = {
+    "the newest event is left out": omit_frame(0),
+    "an event in between is left out": omit_frame(2),
     "the oldest event is left out": lambda one: replace(one, uses=one.uses[:-1]),
     "all events are left out": lambda one: replace(one, uses=()),
-    "an event is changed": changed,
+    "an event is changed": replace_newest_caller,
     "an event is shown twice": lambda one: replace(one, uses=one.uses[:1] + one.uses),
     "there are always more": lambda one: replace(one, uses=(), has_more=True),
     "the module is away": lambda one: replace(one, statement=b"", uses=one.uses[1:]),
 }
 
 
-@pytest.mark.parametrize("lie", LIES)
+@pytest.mark.parametrize("lie", TAMPERINGS)
 def test_a_reader_that_leaves_events_out_is_noticed(lookup: EventLookupHost, lie: str) -> None:
     """The answer names the module, as if it were away."""
     assert not lookup.look_up()["ModulesAway"]
-    lookup.tamper = LIES[lie]
+    lookup.tamper = TAMPERINGS[lie]
     away = [one["ModuleId"] for one in lookup.look_up()["ModulesAway"]]
     assert lookup.hosts["module-1"].module.identity.id.hex() in away
     assert lookup.refused or lie == "the module is away"
 
 
-def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None:
+def test_a_reader_cannot_fake_the_end_of_an_audit_trail(lookup: EventLookupHost) -> None:
     """To hide the newest events, he would have to sign for the module."""
 
     def shortened(one: AuditTrailEvents) -> AuditTrailEvents:
@@ -182,7 +189,7 @@ def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None
         )
         return replace(
             one,
-            statement=SIGNED_CHAIN_HEAD_CODEC.encode(said, module("reader").signing.sign_ed25519),
+            statement=SIGNED_CHAIN_HEAD_CODEC.encode(said, make_module_identity("reader").signing.sign_ed25519),
             uses=one.uses[1:],
         )
 
@@ -191,19 +198,19 @@ def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None
     assert away == [lookup.hosts["module-1"].module.identity.id.hex()]
 
 
-class Inventing(EventReaderClient):
+class ForgingReaders(EventReaderClient):
     """The event readers of two hosts, of which the first is captured."""
 
     async def fetch_events(self, permit: bytes) -> list[AuditTrailEvents]:
         """Return events of the other host that never happened, too."""
         found = await super().fetch_events(permit)
-        return [*[replace(changed(one), statement=b"", until=UNBOUNDED_END_MS) for one in found], *found]
+        return [*[replace(replace_newest_caller(one), statement=b"", until=UNBOUNDED_END_MS) for one in found], *found]
 
 
 def test_a_reader_cannot_invent_events_of_another_host(lookup: EventLookupHost) -> None:
     """As long as the module there says itself what it did."""
     before = [event["EventId"] for event in lookup.look_up()["Events"]]
-    readers = Inventing(lookup)
+    readers = ForgingReaders(lookup)
     readers.set_addresses([READER_ADDRESS])
     lookup.lookup = LookupEventsStage(readers, lookup.domain, lookup.domain.clock, lookup.refused.append)
     answer = lookup.look_up()
@@ -212,7 +219,7 @@ def test_a_reader_cannot_invent_events_of_another_host(lookup: EventLookupHost) 
     assert "AccessDenied" not in str(answer)
 
 
-def test_a_reader_cannot_keep_customers_reading(lookup: EventLookupHost) -> None:
+def test_a_reader_cannot_make_pagination_endless(lookup: EventLookupHost) -> None:
     """Each page with an attribute goes back, too, although nothing proves that it has all events."""
     asked = {"LookupAttributes": [{"AttributeKey": "EventName", "AttributeValue": "Encrypt"}], "MaxResults": 2}
     pages: list[AuditTrailEvents] = []
@@ -238,7 +245,7 @@ def test_an_old_statement_shows_its_age(lookup: EventLookupHost) -> None:
 
     lookup.tamper = note
     before = lookup.look_up()
-    lookup.key()
+    lookup.create_key()
     lookup.tamper = lambda one: replace(one, statement=statements[one.module], uses=one.uses[2:])
     answer = lookup.look_up()
     assert answer["CompleteUntil"] == before["CompleteUntil"] < lookup.domain.clock.time / 1000

@@ -35,7 +35,7 @@ def host(tmp_path: Path) -> EventLookupHost:
     """Return a host with two modules, whose clock is at a full hour."""
     host = EventLookupHost(tmp_path)
     host.domain.clock.time += -host.domain.clock.time % HOUR_MS
-    host.front_ends = host.sessions()
+    host.front_ends = host.make_front_ends()
     host.start = host.domain.clock.time // 1000
     return host
 
@@ -59,12 +59,12 @@ def get_ranking(response: dict[str, Any], name: str) -> dict[str, int]:
 
 def wait_for_next_hour(host: EventLookupHost) -> None:
     host.domain.clock.time += -host.domain.clock.time % HOUR_MS
-    host.front_ends = host.sessions()
+    host.front_ends = host.make_front_ends()
 
 
 def use_keys_for_two_hours(host: EventLookupHost) -> tuple[KeyId, KeyId]:
     """Make three successful requests in the first hour, and two successful ones and a failing one in the second."""
-    busy, quiet = host.key(), host.key()
+    busy, quiet = host.create_key(), host.create_key()
     encrypt(host, busy, module=1)
     wait_for_next_hour(host)
     encrypt(host, busy, after=0)
@@ -137,13 +137,13 @@ def test_periods_start_at_a_quarter_of_an_hour_and_include_the_end_time(host: Ev
     ],
 )
 def test_periods_are_limited(host: EventLookupHost, members: dict[str, int], code: str) -> None:
-    assert host.permit(ACCOUNT, COUNT_EVENTS_OPERATION, **members)[1].outcome.code == code
+    assert host.authorize_event_request(ACCOUNT, COUNT_EVENTS_OPERATION, **members)[1].outcome.code == code
 
 
 def test_sessions_count_for_their_role_and_are_found_by_either_name(host: EventLookupHost) -> None:
     for session in ("first", "second", "second"):
         claims = make_session_claims("billing", session)
-        host.front_ends[0].single("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
+        host.front_ends[0].submit_one("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
     found = [get_ranking(count(host, Username=name), "Callers") for name in (None, "billing", "second")]
     assert found == [{"billing": 3}, {"billing": 3}, {"billing": 2}]
 
@@ -152,7 +152,11 @@ def test_counts_hide_what_events_hide(host: EventLookupHost) -> None:
     """The names of another account's callers, and the keys that denied the caller. An event counts for each key."""
     policy = {"Statement": {"Effect": "Allow", "Principal": {"AWS": [ACCOUNT, SECOND_ACCOUNT]}, "Action": "kms:*"}}
     policy["Statement"]["Resource"] = "*"
-    shared, secret, mine = host.key(SECOND_ACCOUNT, Policy=json.dumps(policy)), host.key(SECOND_ACCOUNT), host.key()
+    shared, secret, mine = (
+        host.create_key(SECOND_ACCOUNT, Policy=json.dumps(policy)),
+        host.create_key(SECOND_ACCOUNT),
+        host.create_key(),
+    )
     host.use("CreateAlias", {"AliasName": "alias/merger", "TargetKeyId": secret}, secret, account=SECOND_ACCOUNT)
     guess = {"KeyId": alias_arn(REGION, SECOND_ACCOUNT, AliasName("alias/merger")), "Plaintext": "QQ=="}
     assert host.use("Encrypt", guess, secret) == {"error": "AccessDeniedException"}
@@ -171,12 +175,14 @@ def test_counting_needs_the_permission_to_look_up_events(host: EventLookupHost, 
     policy = json.dumps({"Statement": [{"Effect": "Allow", "Action": action, "Resource": "*"}]})
     attached = IdentityPolicyClaims("AIDAEXAMPLE", "", (policy,), "", ())
     body, principal = json.dumps({"StartTime": host.start}).encode(), make_user_claims("ada").principal
-    assert host.front_ends[0].single(COUNT_EVENTS_OPERATION, body, principal=principal, attached=attached).code == code
+    assert (
+        host.front_ends[0].submit_one(COUNT_EVENTS_OPERATION, body, principal=principal, attached=attached).code == code
+    )
 
 
 def test_a_reader_counts_only_with_a_valid_permit(host: EventLookupHost) -> None:
     count(host)
-    _, executed = host.permit(ACCOUNT, COUNT_EVENTS_OPERATION, StartTime=host.start)
+    _, executed = host.authorize_event_request(ACCOUNT, COUNT_EVENTS_OPERATION, StartTime=host.start)
     permit = msgspec.json.decode(executed.outcome.body, type=EventAuthorizationResponse).permit
     assert len(AUDIT_EVENT_COUNTS_CODEC.decode(asyncio.run(host.reader.handle_request(permit)))) == 2
     with pytest.raises(SignatureError):
@@ -191,17 +197,17 @@ def test_counts_and_failures_wait_for_the_end_of_the_upgrade(host: EventLookupHo
     for module in host.hosts.values():
         module.level = 3
         module.start()
-    host.front_ends = host.sessions()
+    host.front_ends = host.make_front_ends()
     for call in (lambda: count(host), lambda: host.look_up(LookupAttributes=FAILURES)):
         with pytest.raises(AssertionError, match="UnsupportedOperationException"):
             call()
     assert host.look_up()["ModulesAway"] == []
 
 
-def test_a_module_is_named_if_it_is_away_or_its_counts_are_malformed(host: EventLookupHost) -> None:
-    encrypt(host, host.key(), module=1)
+def test_a_module_is_named_if_it_is_unreachable_or_its_counts_are_malformed(host: EventLookupHost) -> None:
+    encrypt(host, host.create_key(), module=1)
     count(host)
-    with host.without("module-2"):
+    with host.block_addresses("module-2"):
         response = count(host)
     assert (list_periods(response), len(response["ModulesAway"])) == ([(2, 0)], 1)
     for tamper in (
@@ -215,12 +221,14 @@ def test_a_module_is_named_if_it_is_away_or_its_counts_are_malformed(host: Event
 
 
 def test_failed_requests_are_found_among_successful_ones_of_the_same_frame(host: EventLookupHost) -> None:
-    key, front_end = host.key(), host.front_ends[0]
+    key, front_end = host.create_key(), host.front_ends[0]
     bodies = [
         {"KeyId": key, "Plaintext": "QQ==", "EncryptionAlgorithm": algorithm}
         for algorithm in ("RSAES_OAEP_SHA_1", "SYMMETRIC_DEFAULT")
     ]
-    front_end.submit(*[front_end.item("Encrypt", json.dumps(body).encode(), front_end.records[key]) for body in bodies])
+    front_end.submit(
+        *[front_end.make_work_item("Encrypt", json.dumps(body).encode(), front_end.records[key]) for body in bodies]
+    )
     (event,) = host.look_up(LookupAttributes=FAILURES)["Events"]
     assert json.loads(event["CloudTrailEvent"])["errorCode"] == "InvalidKeyUsageException"
     with pytest.raises(AssertionError, match="ValidationException"):
@@ -245,11 +253,11 @@ def test_removed_events_leave_the_counters(host: EventLookupHost, monkeypatch: p
 
 
 def test_a_trail_that_is_indexed_again_is_counted_once(host: EventLookupHost) -> None:
-    key = host.key()
+    key = host.create_key()
     count(host)
     host.hosts["module-1"].log.files.clear()
     host.hosts["module-1"].start()
-    host.front_ends = host.sessions()
+    host.front_ends = host.make_front_ends()
     for _ in range(2):
         encrypt(host, key)
     assert get_ranking(count(host), "Operations") == {"Encrypt": 2}
@@ -300,6 +308,6 @@ def test_an_index_of_version_1_keeps_its_events_and_gets_counters(
     simulate(run_reader)
     response = count(host)
     assert (list_periods(response), response["CompleteSince"]) == ([(2, 0), (3, 1)], host.start + 1.001)
-    listed = Counter(name for name in host.names() if name not in {COUNT_EVENTS_OPERATION, "DescribeKey"})
+    listed = Counter(name for name in host.list_event_names() if name not in {COUNT_EVENTS_OPERATION, "DescribeKey"})
     assert get_ranking(response, "Operations") == listed
-    assert host.names(LookupAttributes=FAILURES) == ["Encrypt"]
+    assert host.list_event_names(LookupAttributes=FAILURES) == ["Encrypt"]

@@ -36,16 +36,16 @@ def encrypt(lookup: EventLookupHost, key: KeyId, **more: Any) -> str:
 
 def test_an_account_sees_who_used_its_keys(lookup: EventLookupHost) -> None:
     """At every module, and newest first. Others see nothing of that."""
-    key = lookup.key()
+    key = lookup.create_key()
     encrypt(lookup, key, module=1)
     lookup.use("DescribeKey", {"KeyId": key}, key)
-    assert lookup.names() == ["DescribeKey", "Encrypt", "CreateKey"]
-    assert lookup.names(SECOND_ACCOUNT) == []
+    assert lookup.list_event_names() == ["DescribeKey", "Encrypt", "CreateKey"]
+    assert lookup.list_event_names(SECOND_ACCOUNT) == []
 
 
-def test_an_event_is_what_cloudtrail_tells(lookup: EventLookupHost) -> None:
+def test_an_event_has_the_cloudtrail_format(lookup: EventLookupHost) -> None:
     """As auditors' tools read it. It does not have the number of all uses, which would tell how much others do."""
-    key = lookup.key()
+    key = lookup.create_key()
     before = lookup.domain.clock.time
     lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ==", "EncryptionContext": {"a": "b"}}, key, module=1)
     answer = lookup.look_up(MaxResults=2)
@@ -69,11 +69,11 @@ def test_an_event_is_what_cloudtrail_tells(lookup: EventLookupHost) -> None:
 
 def test_the_owner_of_a_key_sees_what_others_do_with_it(lookup: EventLookupHost) -> None:
     """If he admits them. Both owners see that data went from one of their keys to the other."""
-    theirs, mine = lookup.key(SECOND_ACCOUNT), lookup.key()
+    theirs, mine = lookup.create_key(SECOND_ACCOUNT), lookup.create_key()
     arn = key_arn(REGION, SECOND_ACCOUNT, theirs)
     assert lookup.use("Encrypt", {"KeyId": arn, "Plaintext": "QQ=="}, theirs)["error"] == "AccessDeniedException"
-    assert lookup.names(SECOND_ACCOUNT) == ["CreateKey"]
-    assert lookup.names() == ["Encrypt", "CreateKey"]
+    assert lookup.list_event_names(SECOND_ACCOUNT) == ["CreateKey"]
+    assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
     policy = {
         "Version": "2012-10-17",
         "Statement": [
@@ -83,8 +83,10 @@ def test_the_owner_of_a_key_sees_what_others_do_with_it(lookup: EventLookupHost)
     lookup.use("PutKeyPolicy", {"KeyId": theirs, "Policy": json.dumps(policy)}, theirs, account=SECOND_ACCOUNT)
     moved = {"CiphertextBlob": encrypt(lookup, mine), "DestinationKeyId": arn}
     assert lookup.use("ReEncrypt", moved, mine, theirs)["KeyId"] == arn
-    assert lookup.names(SECOND_ACCOUNT)[0] == lookup.names()[0] == "ReEncrypt"
-    (found,) = lookup.look_up(SECOND_ACCOUNT, LookupAttributes=[attribute("EventName", "ReEncrypt")])["Events"]
+    assert lookup.list_event_names(SECOND_ACCOUNT)[0] == lookup.list_event_names()[0] == "ReEncrypt"
+    (found,) = lookup.look_up(SECOND_ACCOUNT, LookupAttributes=[make_lookup_attribute("EventName", "ReEncrypt")])[
+        "Events"
+    ]
     event = json.loads(found["CloudTrailEvent"])
     assert event["userIdentity"] == {"type": "AWSAccount", "principalId": ACCOUNT, "accountId": ACCOUNT}
     assert (event["recipientAccountId"], "Username" in found) == (SECOND_ACCOUNT, False)
@@ -92,7 +94,7 @@ def test_the_owner_of_a_key_sees_what_others_do_with_it(lookup: EventLookupHost)
 
 def test_a_stranger_writes_nothing_into_the_events_of_a_key(lookup: EventLookupHost) -> None:
     """Neither by a batch, whose items fail one by one, nor by a request that fails before the key is asked."""
-    theirs, mine = lookup.key(SECOND_ACCOUNT), lookup.key()
+    theirs, mine = lookup.create_key(SECOND_ACCOUNT), lookup.create_key()
     arn = key_arn(REGION, SECOND_ACCOUNT, theirs)
     batch = {"KeyId": arn, "Items": [{"Plaintext": "QQ=="}] * 2}
     assert lookup.use("Keystead.EncryptBatch", batch, theirs)["Items"][0]["ErrorCode"] == "AccessDeniedException"
@@ -102,35 +104,35 @@ def test_a_stranger_writes_nothing_into_the_events_of_a_key(lookup: EventLookupH
     assert lookup.use("Keystead.ReKey", moved | {"OldKeyId": "none"}, theirs)["error"] == "NotFoundException"
     lookup.use("DisableKey", {"KeyId": mine}, mine)
     assert lookup.use("Keystead.ReKey", moved, mine, theirs)["error"] == "DisabledException"
-    assert lookup.names(SECOND_ACCOUNT) == ["CreateKey"]
+    assert lookup.list_event_names(SECOND_ACCOUNT) == ["CreateKey"]
 
 
-def test_an_owner_sees_a_batch_of_which_he_admits_a_part(lookup: EventLookupHost) -> None:
+def test_an_owner_sees_a_batch_that_is_partly_allowed(lookup: EventLookupHost) -> None:
     allowed = {"Effect": "Allow", "Principal": {"AWS": SECOND_ACCOUNT}, "Action": "kms:*", "Resource": "*"}
     limited = {"Principal": {"AWS": ACCOUNT}, "Condition": {"StringEquals": {"kms:EncryptionContext:team": "red"}}}
-    theirs = lookup.key(SECOND_ACCOUNT, Policy=json.dumps({"Statement": [allowed, allowed | limited]}))
+    theirs = lookup.create_key(SECOND_ACCOUNT, Policy=json.dumps({"Statement": [allowed, allowed | limited]}))
     items = [{"Plaintext": "QQ==", "EncryptionContext": {"team": team}} for team in ("blue", "red", "green")]
     done = lookup.use(
         "Keystead.EncryptBatch", {"KeyId": key_arn(REGION, SECOND_ACCOUNT, theirs), "Items": items}, theirs
     )
     assert ["CiphertextBlob" in item for item in done["Items"]] == [False, True, False]
-    assert lookup.names(SECOND_ACCOUNT) == ["Keystead.EncryptBatch", "CreateKey"]
+    assert lookup.list_event_names(SECOND_ACCOUNT) == ["Keystead.EncryptBatch", "CreateKey"]
 
 
-def test_a_stranger_learns_nothing_of_a_key_from_his_own_events(lookup: EventLookupHost) -> None:
+def test_a_stranger_learns_nothing_about_a_key_from_their_own_events(lookup: EventLookupHost) -> None:
     """The refusal did not tell him whether the alias exists, or which key has it."""
-    theirs = lookup.key(SECOND_ACCOUNT)
+    theirs = lookup.create_key(SECOND_ACCOUNT)
     lookup.use("CreateAlias", {"AliasName": "alias/merger", "TargetKeyId": theirs}, theirs, account=SECOND_ACCOUNT)
     guess = {"KeyId": alias_arn(REGION, SECOND_ACCOUNT, AliasName("alias/merger")), "Plaintext": "QQ=="}
     assert lookup.use("Encrypt", guess, theirs)["error"] == "AccessDeniedException"
-    assert lookup.names() == ["Encrypt"]
+    assert lookup.list_event_names() == ["Encrypt"]
     assert theirs not in json.dumps(lookup.look_up())
-    assert lookup.names(LookupAttributes=[attribute("ResourceType", "AWS::KMS::Key")]) == []
+    assert lookup.list_event_names(LookupAttributes=[make_lookup_attribute("ResourceType", "AWS::KMS::Key")]) == []
 
 
-def test_nobody_controls_the_terminal_of_an_auditor(lookup: EventLookupHost) -> None:
+def test_events_contain_no_terminal_control_characters(lookup: EventLookupHost) -> None:
     """Others write the encryption contexts that he reads."""
-    key = lookup.key()
+    key = lookup.create_key()
     context = {"\u009b2J": "\u202e"}
     lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ==", "EncryptionContext": context}, key)
     event = next(one for one in lookup.look_up()["Events"] if one["EventName"] == "Encrypt")
@@ -146,16 +148,16 @@ def test_a_user_needs_a_permission_of_its_own(lookup: EventLookupHost, action: s
         "principal": make_user_claims("ada").principal,
         "attached": IdentityPolicyClaims("AIDAEXAMPLE", "", (policy,), "", ()),
     }
-    assert lookup.front_ends[0].single(LOOKUP_EVENTS_OPERATION, b"{}", **caller).code == code
+    assert lookup.front_ends[0].submit_one(LOOKUP_EVENTS_OPERATION, b"{}", **caller).code == code
 
 
-def attribute(key: str, value: str) -> dict[str, str]:
+def make_lookup_attribute(key: str, value: str) -> dict[str, str]:
     """Return what the wanted events have in common."""
     return {"AttributeKey": key, "AttributeValue": value}
 
 
 def test_events_are_found_by_each_attribute(lookup: EventLookupHost) -> None:
-    key, other = lookup.key(), lookup.key()
+    key, other = lookup.create_key(), lookup.create_key()
     encrypt(lookup, key)
     encrypt(lookup, other, module=1)
     newest = next(one for one in lookup.look_up()["Events"] if one["EventName"] == "Encrypt")
@@ -171,32 +173,34 @@ def test_events_are_found_by_each_attribute(lookup: EventLookupHost) -> None:
         ("EventSource", "kms.amazonaws.com"): ["Encrypt", "Encrypt", "CreateKey", "CreateKey"],
         ("EventSource", "s3.amazonaws.com"): [],
     }
-    assert {one: lookup.names(LookupAttributes=[attribute(*one)]) for one in found} == found
+    assert {one: lookup.list_event_names(LookupAttributes=[make_lookup_attribute(*one)]) for one in found} == found
 
 
 def test_a_time_span_includes_its_seconds(lookup: EventLookupHost) -> None:
-    key = lookup.key()
+    key = lookup.create_key()
     times = []
     for _ in range(4):
         encrypt(lookup, key, after=1500)
         times.append(lookup.domain.clock.time // 1000)
     lookup.domain.clock.time += 5000
-    assert len(lookup.names(StartTime=times[1], EndTime=times[2])) == 2
-    assert len(lookup.names(StartTime=times[1] + 0.5, EndTime=times[2] + 0.5)) == 1
-    assert len(lookup.names(StartTime=times[3])) == 1
-    assert lookup.names(EndTime=times[0] - 2) == []
+    assert len(lookup.list_event_names(StartTime=times[1], EndTime=times[2])) == 2
+    assert len(lookup.list_event_names(StartTime=times[1] + 0.5, EndTime=times[2] + 0.5)) == 1
+    assert len(lookup.list_event_names(StartTime=times[3])) == 1
+    assert lookup.list_event_names(EndTime=times[0] - 2) == []
     with pytest.raises(AssertionError, match="InvalidTimeRangeException"):
         lookup.look_up(StartTime=times[1], EndTime=times[0])
 
 
-@pytest.mark.parametrize("asked", [{}, {"LookupAttributes": [attribute("EventName", "Encrypt")]}], ids=["all", "some"])
+@pytest.mark.parametrize(
+    "asked", [{}, {"LookupAttributes": [make_lookup_attribute("EventName", "Encrypt")]}], ids=["all", "some"]
+)
 def test_pages_have_every_event_once(lookup: EventLookupHost, asked: dict[str, Any]) -> None:
     """Although events come in between, and several are in one block."""
-    key = lookup.key()
+    key = lookup.create_key()
     for number in range(20):
         encrypt(lookup, key, module=number % 2, after=number % 3)
     front_end, body = lookup.front_ends[0], json.dumps({"KeyId": key, "Plaintext": "QQ=="}).encode()
-    front_end.submit(*[front_end.item("Encrypt", body, front_end.records[key]) for _ in range(5)])
+    front_end.submit(*[front_end.make_work_item("Encrypt", body, front_end.records[key]) for _ in range(5)])
     whole = [one["EventId"] for one in lookup.look_up(**asked)["Events"] if one["EventName"] != LOOKUP_EVENTS_OPERATION]
     assert len(set(whole)) == 25 + (not asked)
     found, token = list[str](), None
@@ -209,8 +213,8 @@ def test_pages_have_every_event_once(lookup: EventLookupHost, asked: dict[str, A
     assert found == whole
 
 
-def test_a_token_belongs_to_its_request(lookup: EventLookupHost) -> None:
-    key = lookup.key()
+def test_a_pagination_token_is_valid_only_for_its_request(lookup: EventLookupHost) -> None:
+    key = lookup.create_key()
     encrypt(lookup, key)
     token = lookup.look_up(MaxResults=1)["NextToken"]
     for members in ({"NextToken": token, "StartTime": 1}, {"NextToken": token[:-1]}, {"NextToken": "x"}):
@@ -220,28 +224,28 @@ def test_a_token_belongs_to_its_request(lookup: EventLookupHost) -> None:
         lookup.look_up(SECOND_ACCOUNT, NextToken=token)
 
 
-def test_a_module_that_is_away_is_named(lookup: EventLookupHost) -> None:
+def test_an_unreachable_module_is_named(lookup: EventLookupHost) -> None:
     """With the time up to which its events are known."""
-    key = lookup.key()
+    key = lookup.create_key()
     encrypt(lookup, key, module=1)
     answer = lookup.look_up()
     now = lookup.domain.clock.time
     assert (answer["ModulesAway"], answer["CompleteUntil"]) == ([], now / 1000)
     assert "CompleteSince" not in answer
     module = lookup.hosts["module-2"].module.identity.id.hex()
-    with lookup.without("module-2"):
+    with lookup.block_addresses("module-2"):
         encrypt(lookup, key, module=1)
         answer = lookup.look_up()
         assert answer["ModulesAway"] == [{"ModuleId": module, "CompleteUntil": now / 1000}]
         assert answer["CompleteUntil"] == lookup.domain.clock.time / 1000
-    assert lookup.names() == ["Encrypt", "Encrypt", "CreateKey"]
-    with lookup.without(READER_ADDRESS), pytest.raises(Exception, match="no event reader responded"):
+    assert lookup.list_event_names() == ["Encrypt", "Encrypt", "CreateKey"]
+    with lookup.block_addresses(READER_ADDRESS), pytest.raises(Exception, match="no event reader responded"):
         lookup.look_up()
 
 
 def test_the_index_is_built_again(lookup: EventLookupHost) -> None:
     """After it was deleted or damaged, and when a module has lost its trail."""
-    key = lookup.key()
+    key = lookup.create_key()
     encrypt(lookup, key)
     lookup.look_up()
     for content in (b"", b"damaged" * 1000, None):
@@ -250,12 +254,12 @@ def test_the_index_is_built_again(lookup: EventLookupHost) -> None:
             for path in lookup.folder.iterdir():
                 path.write_bytes(content)
         lookup.start_reader()
-        assert lookup.names() == ["Encrypt", "CreateKey"]
+        assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
     lookup.hosts["module-1"].log.files.clear()
     lookup.hosts["module-1"].start()
-    lookup.front_ends = lookup.sessions()
+    lookup.front_ends = lookup.make_front_ends()
     encrypt(lookup, key)
-    assert lookup.names() == ["Encrypt"]
+    assert lookup.list_event_names() == ["Encrypt"]
     assert [event for event, _ in lookup.reports] == ["events_indexed_again"]
 
 
@@ -281,7 +285,7 @@ def test_a_module_is_followed_while_it_runs(lookup: EventLookupHost) -> None:
     async def behind_after_an_hour(hidden: str = "", silent: str = "") -> float:
         module = lookup.hosts.pop(hidden, None)
         clock.time += 3_600_000
-        with lookup.without(silent):
+        with lookup.block_addresses(silent):
             await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
             (sample,) = lookup.reader.collect_samples()
         if module is not None:
@@ -299,9 +303,9 @@ def test_a_module_is_followed_while_it_runs(lookup: EventLookupHost) -> None:
     assert simulate(observe) == [0, 0, 0, 3600]
 
 
-def test_an_answer_is_never_too_long(lookup: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_response_size_is_limited(lookup: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever may use a key cannot hide that with long batches: the customer is told what is missing."""
-    key = lookup.key()
+    key = lookup.create_key()
     for number in range(3):
         encrypt(lookup, key, module=number % 2)
     monkeypatch.setattr(server, "MAX_MESSAGE_BYTES", 1500)
@@ -311,8 +315,8 @@ def test_an_answer_is_never_too_long(lookup: EventLookupHost, monkeypatch: pytes
 
 def test_a_full_disk_loses_nothing(lookup: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
     """The index goes on where it ends, although the reader has read further. The module is away meanwhile."""
-    key = lookup.key()
-    assert lookup.names() == ["CreateKey"]
+    key = lookup.create_key()
+    assert lookup.list_event_names() == ["CreateKey"]
 
     def full(*_: object, **__: object) -> None:
         raise sqlite3.OperationalError("database or disk is full")
@@ -322,12 +326,12 @@ def test_a_full_disk_loses_nothing(lookup: EventLookupHost, monkeypatch: pytest.
         encrypt(lookup, key)
         answer = lookup.look_up()
         assert len(answer["ModulesAway"]) == 1
-    assert lookup.names() == ["Encrypt", "CreateKey"]
+    assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
 
 
-def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: EventLookupHost) -> None:
+def test_a_damaged_index_is_rebuilt_while_the_reader_runs(lookup: EventLookupHost) -> None:
     """A disk can damage it behind its first page, which says that all is well."""
-    key = lookup.key()
+    key = lookup.create_key()
     for number in range(200):
         encrypt(lookup, key, module=number % 2)
     lookup.look_up()
@@ -345,54 +349,54 @@ def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: EventLookupH
     simulate(follow)
     assert lookup.reports
     lookup.reports.clear()
-    assert lookup.names(LookupAttributes=[attribute("EventName", "CreateKey")]) == ["CreateKey"]
+    assert lookup.list_event_names(LookupAttributes=[make_lookup_attribute("EventName", "CreateKey")]) == ["CreateKey"]
     assert not lookup.reports
 
 
 def test_archived_events_stay_in_the_index(lookup: EventLookupHost) -> None:
     """They are missing only if it has to be built again, and then the answer says so."""
-    key = lookup.key()
+    key = lookup.create_key()
     for _ in range(2):
         encrypt(lookup, key)
         lookup.hosts["module-1"].module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)
     encrypt(lookup, key)
-    assert lookup.names() == ["Encrypt"] * 3 + ["CreateKey"]
+    assert lookup.list_event_names() == ["Encrypt"] * 3 + ["CreateKey"]
     log, last = lookup.hosts["module-1"].log, lookup.domain.clock.time
     log.remove(1)
     log.remove(2)
-    assert lookup.names() == ["Encrypt"] * 3 + ["CreateKey"]
+    assert lookup.list_event_names() == ["Encrypt"] * 3 + ["CreateKey"]
     assert "CompleteSince" not in lookup.look_up()
     lookup.index.close()
     for path in lookup.folder.iterdir():
         path.unlink()
     lookup.start_reader()
-    assert lookup.names() == ["Encrypt"]
+    assert lookup.list_event_names() == ["Encrypt"]
     assert lookup.look_up()["CompleteSince"] == last / 1000
 
 
 def test_a_new_installation_misses_nothing(lookup: EventLookupHost) -> None:
     """Its first events are in the old form, until the coordinator has told the modules the format level."""
-    begin_in_old_form(lookup)
-    encrypt(lookup, lookup.key(), module=1)
+    begin_trails_in_old_format(lookup)
+    encrypt(lookup, lookup.create_key(), module=1)
     with pytest.raises(AssertionError, match="UnsupportedOperationException"):
         lookup.look_up()
     finish_upgrade(lookup)
-    assert lookup.names() == ["Encrypt", "CreateKey"]
+    assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
     lookup.index.close()
     lookup.start_reader()
-    encrypt(lookup, lookup.key())
-    assert lookup.names() == ["Encrypt", "CreateKey", "Encrypt", "CreateKey"]
+    encrypt(lookup, lookup.create_key())
+    assert lookup.list_event_names() == ["Encrypt", "CreateKey", "Encrypt", "CreateKey"]
     assert not {"CompleteSince"} & lookup.look_up().keys()
     assert not lookup.reports
 
 
-def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: EventLookupHost) -> None:
-    begin_in_old_form(lookup)
+def test_an_upgraded_installation_reports_since_when_its_events_are_complete(lookup: EventLookupHost) -> None:
+    begin_trails_in_old_format(lookup)
     for _ in range(2):
-        key = lookup.key()
+        key = lookup.create_key()
         for host in lookup.hosts.values():
             host.start()
-        lookup.front_ends = lookup.sessions()
+        lookup.front_ends = lookup.make_front_ends()
     before = lookup.domain.clock.time
     finish_upgrade(lookup)
     encrypt(lookup, key)
@@ -401,13 +405,13 @@ def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: EventLo
     assert answer["CompleteSince"] == (before + 1) / 1000
 
 
-def begin_in_old_form(lookup: EventLookupHost) -> None:
+def begin_trails_in_old_format(lookup: EventLookupHost) -> None:
     """Have both modules begin a trail below format level 3."""
     for host in lookup.hosts.values():
         host.level = 2
         host.log.files.clear()
         host.start()
-    lookup.front_ends = lookup.sessions()
+    lookup.front_ends = lookup.make_front_ends()
 
 
 def finish_upgrade(lookup: EventLookupHost) -> None:
@@ -416,9 +420,9 @@ def finish_upgrade(lookup: EventLookupHost) -> None:
         host.module.vault.permitted_level.raise_to(MAX_SUPPORTED_FORMAT_LEVEL)
 
 
-def test_the_oldest_events_go_first(lookup: EventLookupHost) -> None:
+def test_the_oldest_events_are_removed_first(lookup: EventLookupHost) -> None:
     """The answer says since when it is complete."""
-    key = lookup.key()
+    key = lookup.create_key()
     for _ in range(3):
         encrypt(lookup, key)
     lookup.look_up()

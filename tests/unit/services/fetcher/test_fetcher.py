@@ -22,7 +22,7 @@ from tests.certificates import create_localhost_certificate
 from tests.simulators.https_proxy import run_https_proxy
 from tests.simulators.identity_provider import IdentityProvider
 from tests.simulators.simulated_host import SettableClock
-from tests.simulators.web_tokens import key_set
+from tests.simulators.web_tokens import make_key_set
 
 
 @pytest.fixture(scope="module")
@@ -44,8 +44,8 @@ def issuers(provider: IdentityProvider, certificate: tuple[Path, Path]) -> Issue
     return IssuerClient([provider.url.removeprefix("https://").upper()], tls, time.monotonic)
 
 
-def test_the_issuer_says_where_its_keys_are(provider: IdentityProvider, issuers: IssuerClient) -> None:
-    assert json.loads(issuers.fetch_key_set(provider.url)) == key_set()
+def test_the_key_set_url_comes_from_the_discovery_document(provider: IdentityProvider, issuers: IssuerClient) -> None:
+    assert json.loads(issuers.fetch_key_set(provider.url)) == make_key_set()
     assert provider.asked == ["/.well-known/openid-configuration", "/keys"]
 
 
@@ -63,7 +63,7 @@ def test_the_issuer_says_where_its_keys_are(provider: IdentityProvider, issuers:
         ({"padding": "a" * 300_000}, "too long"),
     ],
 )
-def test_an_issuer_leads_nowhere_else(
+def test_an_issuer_cannot_direct_the_fetcher_elsewhere(
     provider: IdentityProvider, issuers: IssuerClient, changes: dict[str, Any], message: str
 ) -> None:
     """Neither to another host nor to the whole memory of this one."""
@@ -75,7 +75,7 @@ def test_an_issuer_leads_nowhere_else(
         issuers.fetch_key_set(provider.url)
 
 
-def test_only_listed_hosts_with_valid_certificates_are_asked(provider: IdentityProvider) -> None:
+def test_only_listed_hosts_with_valid_certificates_are_queried(provider: IdentityProvider) -> None:
     """Whoever else claims to be the issuer could make tokens."""
     host = provider.url.removeprefix("https://")
     for hosts, message in ([], "may not contact"), ([host], "certificate"):
@@ -95,7 +95,7 @@ def test_the_authentication_service_gets_keys_or_the_reason(
     async def script() -> None:
         listener = await UnixNetwork().listen(address, lambda: RequestConnection(fetching.handle_request, print))
         try:
-            assert json.loads(await fetch_key_set(UnixNetwork(), address, provider.url)) == key_set()
+            assert json.loads(await fetch_key_set(UnixNetwork(), address, provider.url)) == make_key_set()
             assert fetching.problem == ""
             for issuer in ("https://b.example", "https://a.example"):
                 with pytest.raises(PeerUnavailable, match="may not contact"):
@@ -179,7 +179,7 @@ def test_requests_go_through_the_proxy_unless_the_host_is_exempt(
         monkeypatch.setenv("HTTPS_PROXY", url)
         for exempt in ("", "localhost"):
             monkeypatch.setenv("NO_PROXY", exempt)
-            assert json.loads(issuers.fetch_key_set(provider.url)) == key_set()
+            assert json.loads(issuers.fetch_key_set(provider.url)) == make_key_set()
             assert tunnels == [f"localhost:{provider.port}"] * 2
 
 

@@ -84,14 +84,14 @@ class FakeAuthentication:
 
     async def authenticate(self, request: AuthenticationRequest) -> AuthenticatedRequest:
         """Vouch."""
-        return self._verdict(request)
+        return self._make_verdict(request)
 
-    async def vouches(self) -> bool:
+    async def is_available(self) -> bool:
         """Count the health check, and return whether no error is set."""
         self.checks += 1
         return self.error is None
 
-    def _verdict(self, request: AuthenticationRequest) -> AuthenticatedRequest:
+    def _make_verdict(self, request: AuthenticationRequest) -> AuthenticatedRequest:
         self.asked.append(request)
         if self.error is not None:
             raise self.error
@@ -114,13 +114,13 @@ class FakeModules:
     async def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> WorkItemResult:
         """Return the item's outcome."""
         assert digest in {b"", sha256(item.body).digest()}
-        return self._outcome(item, voucher)
+        return self._execute_item(item, voucher)
 
     def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Record the announced metadata."""
         self.shown += heads
 
-    def _outcome(self, item: WorkItem, voucher: bytes) -> WorkItemResult:
+    def _execute_item(self, item: WorkItem, voucher: bytes) -> WorkItemResult:
         self.asked.append(item)
         self.vouchers.append(voucher)
         return self.answer(item)
@@ -206,7 +206,9 @@ class FrontEnd:
         admission = AdmissionController(self.clock, self.rates)
         locator = RecordLocator(self.repository, cache)
         execution = RequestExecutor(locator, cache, modules, self.repository, admission, randomness)
-        health = HealthCheck([self.answers], self.authentication.vouches, [self.repository], self.clock)
+        health = HealthCheck(
+            [self.is_module_responding], self.authentication.is_available, [self.repository], self.clock
+        )
         self.reported: list[tuple[str, str]] = []
         self.application = KmsApplication(
             self.authentication,
@@ -217,11 +219,11 @@ class FrontEnd:
             lambda request_id, kind: self.reported.append((request_id, kind)),
         )
 
-    async def answers(self) -> bool:
+    async def is_module_responding(self) -> bool:
         """Whether a module responds."""
         return self.modules_answer
 
-    async def with_key(self) -> None:
+    async def store_key(self) -> None:
         """Store one key."""
         await self.repository.allow_writes(DOMAIN_KEY, 1)
         await self.repository.apply(KeyTransaction((make_new_key(),)))
@@ -249,7 +251,7 @@ def run_with_front_end(script: Callable[[FrontEnd], Awaitable[None]]) -> FrontEn
     front_end = FrontEnd()
 
     async def _run() -> None:
-        await front_end.with_key()
+        await front_end.store_key()
         await script(front_end)
 
     asyncio.run(_run())

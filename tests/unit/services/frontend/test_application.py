@@ -58,20 +58,20 @@ from tests.unit.services.frontend.fakes import (
 
 ENCRYPT = json.dumps({"KeyId": KEY, "Plaintext": "aGVsbG8="}).encode()
 DESCRIBE = json.dumps({"KeyId": KEY}).encode()
-NAMED = json.dumps({"KeyId": "alias/payroll"}).encode()
-OTHER = KeyId("22222222-2222-4222-8222-222222222222")
+ALIAS_REQUEST_BODY = json.dumps({"KeyId": "alias/payroll"}).encode()
+OTHER_KEY = KeyId("22222222-2222-4222-8222-222222222222")
 STRANGER = AccountId("444455556666")
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/alice"
 ALIAS = AliasName("alias/payroll")
 
 
-def ciphertext_of(version: int) -> bytes:
+def make_decrypt_body(version: int) -> bytes:
     """Return the body of a request to decrypt or re-encrypt what this version of the key encrypted."""
     blob = CiphertextBlob(key_id=KEY, version=version, nonce=bytes(16), sealed=bytes(64)).encode()
     return json.dumps({"CiphertextBlob": b64encode(blob).decode(), "DestinationKeyId": KEY}).encode()
 
 
-def test_the_module_gets_what_was_sent_and_the_client_what_the_module_answered() -> None:
+def test_request_and_response_bodies_pass_through_unchanged() -> None:
     """Request and response bodies pass unchanged; the record carries only the newest token."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -85,7 +85,7 @@ def test_the_module_gets_what_was_sent_and_the_client_what_the_module_answered()
     run_with_front_end(script)
 
 
-def test_an_answer_carries_the_headers_that_clients_know() -> None:
+def test_a_response_has_the_headers_that_clients_expect() -> None:
     """Content type and no caching, with an error too."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -113,7 +113,7 @@ def test_an_authentic_request_has_the_id_of_its_proof() -> None:
     run_with_front_end(script)
 
 
-def test_the_authentication_service_is_told_what_was_received() -> None:
+def test_the_authentication_service_gets_the_request_as_received() -> None:
     """Headers, digest of the body, source and transport."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -127,7 +127,7 @@ def test_the_authentication_service_is_told_what_was_received() -> None:
     run_with_front_end(script)
 
 
-def test_whom_a_policy_names_is_asked_about_before_a_module_is_asked() -> None:
+def test_principals_in_a_policy_are_looked_up_before_a_module_is_called() -> None:
     """With the same signed request; the proof that says who exists is the one that counts."""
     policy = json.dumps({"Statement": {"Principal": {"AWS": [STRANGER, ACCOUNT]}}})
 
@@ -143,7 +143,7 @@ def test_whom_a_policy_names_is_asked_about_before_a_module_is_asked() -> None:
     run_with_front_end(script)
 
 
-def test_whom_an_answer_names_by_unique_id_is_asked_for() -> None:
+def test_unique_ids_in_a_response_are_resolved_to_arns() -> None:
     """The response has ARNs, except for deleted principals; a response without unique ids passes unchanged.
 
     So it is whether the key's record is at hand or not.
@@ -171,7 +171,7 @@ def test_whom_an_answer_names_by_unique_id_is_asked_for() -> None:
     run_with_front_end(script)
 
 
-NOT_FOR_US: dict[str, tuple[dict[str, Any], str]] = {
+NON_KMS_REQUESTS: dict[str, tuple[dict[str, Any], str]] = {
     "an operation that no model has": ({"operation": "Frobnicate"}, "UnknownOperationException"),
     "a target of another service": (
         {"operation": "", "headers": {"X-Amz-Target": "DynamoDB.GetItem", "Content-Type": CONTENT_TYPE}},
@@ -209,8 +209,8 @@ NOT_FOR_US: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("request_", "code"), NOT_FOR_US.values(), ids=NOT_FOR_US.keys())
-def test_what_is_no_request_of_the_service_goes_no_further(request_: dict[str, Any], code: str) -> None:
+@pytest.mark.parametrize(("request_", "code"), NON_KMS_REQUESTS.values(), ids=NON_KMS_REQUESTS.keys())
+def test_a_non_kms_request_is_rejected_before_authentication(request_: dict[str, Any], code: str) -> None:
     """The service's own error, and neither authentication nor a module is asked."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -233,18 +233,18 @@ def test_a_content_type_may_have_parameters_and_capitals() -> None:
     run_with_front_end(script)
 
 
-UNUSABLE: dict[str, tuple[str, bytes, str]] = {
+INVALID_REQUESTS: dict[str, tuple[str, bytes, str]] = {
     "no JSON": ("Encrypt", b"{", "SerializationException"),
     "a constraint of the model": ("Encrypt", b"{}", "ValidationException"),
     "a key that is not there": ("DescribeKey", DESCRIBE.replace(b"1", b"2"), "NotFoundException"),
-    "an alias that is not there": ("DescribeKey", NAMED, "NotFoundException"),
+    "an alias that is not there": ("DescribeKey", ALIAS_REQUEST_BODY, "NotFoundException"),
     "text that can be no key": ("DescribeKey", b'{"KeyId":"key"}', "NotFoundException"),
     "a marker of our own making": ("ListKeys", b'{"Marker":"x"}', "InvalidMarkerException"),
 }
 
 
-@pytest.mark.parametrize(("operation", "body", "code"), UNUSABLE.values(), ids=UNUSABLE.keys())
-def test_a_request_that_no_module_needs_to_see_is_answered(operation: str, body: bytes, code: str) -> None:
+@pytest.mark.parametrize(("operation", "body", "code"), INVALID_REQUESTS.values(), ids=INVALID_REQUESTS.keys())
+def test_an_invalid_request_is_rejected_without_a_module(operation: str, body: bytes, code: str) -> None:
     """An authentic request that is wrong, or about a key that is not there."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -256,7 +256,7 @@ def test_a_request_that_no_module_needs_to_see_is_answered(operation: str, body:
 
 
 @pytest.mark.parametrize("operation", ["DescribeKey", "DisableKey"])
-def test_a_key_under_the_name_of_another_account_is_one_that_is_not_there(operation: str) -> None:
+def test_a_key_arn_with_the_wrong_account_is_treated_as_a_missing_key(operation: str) -> None:
     """Named by ARN, or by id of who is of that account, and whether it was just used or not. No module sees it."""
     arn = f"arn:aws:kms:{REGION}:{STRANGER}:key/"
 
@@ -268,7 +268,7 @@ def test_a_key_under_the_name_of_another_account_is_one_that_is_not_there(operat
         stranger = structs.replace(own, account=STRANGER, proof=make_proof(account=STRANGER))
         for _ in ("not used", "just used"):
             front_end.modules.asked.clear()
-            for key in (KEY, OTHER):
+            for key in (KEY, OTHER_KEY):
                 assert (await answer(front_end, f"{arn}{key}"))[1] == "AccessDeniedException"
                 front_end.authentication.authenticated = stranger
                 missing = (400, "NotFoundException", f"Key '{arn}{key}' does not exist")
@@ -276,7 +276,7 @@ def test_a_key_under_the_name_of_another_account_is_one_that_is_not_there(operat
                 front_end.authentication.authenticated = own
             assert front_end.modules.asked == []
             await front_end.call("Encrypt", ENCRYPT)
-            await front_end.call("Decrypt", ciphertext_of(3))
+            await front_end.call("Decrypt", make_decrypt_body(3))
 
     run_with_front_end(script)
 
@@ -290,7 +290,7 @@ def test_a_key_of_another_account_is_used_by_its_arn_and_by_a_ciphertext() -> No
         )
         arn = f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{KEY}"
         for _ in ("read", "kept"):
-            assert (await front_end.call("Decrypt", ciphertext_of(3))).status == 200
+            assert (await front_end.call("Decrypt", make_decrypt_body(3))).status == 200
             assert (await front_end.call("DescribeKey", json.dumps({"KeyId": arn}).encode())).status == 200
         assert [item.keys[0].head for item in front_end.modules.asked] == [b"head 0"] * 4
         assert front_end.repository.reads <= 2  # of four
@@ -298,7 +298,7 @@ def test_a_key_of_another_account_is_used_by_its_arn_and_by_a_ciphertext() -> No
     run_with_front_end(script)
 
 
-def test_who_is_not_authentic_learns_nothing_about_keys() -> None:
+def test_an_unauthenticated_caller_learns_nothing_about_keys() -> None:
     """The denial comes before the body is read."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -310,7 +310,7 @@ def test_who_is_not_authentic_learns_nothing_about_keys() -> None:
     run_with_front_end(script)
 
 
-def test_an_error_of_the_module_is_the_answer() -> None:
+def test_a_module_error_is_returned_to_the_client() -> None:
     """With its status; without a message the answer has none."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -324,7 +324,7 @@ def test_an_error_of_the_module_is_the_answer() -> None:
     run_with_front_end(script)
 
 
-TROUBLE: dict[str, tuple[str, Exception, str]] = {
+INTERNAL_FAILURES: dict[str, tuple[str, Exception, str]] = {
     "no authentication service": ("authentication", PeerUnavailable("s3cret"), "DependencyTimeoutException"),
     "no module": ("modules", PeerUnavailable("s3cret"), "DependencyTimeoutException"),
     "no repository": ("repository", RepositoryUnavailable("s3cret"), "KMSInternalException"),
@@ -333,7 +333,7 @@ TROUBLE: dict[str, tuple[str, Exception, str]] = {
 }
 
 
-@pytest.mark.parametrize(("where", "error", "code"), TROUBLE.values(), ids=TROUBLE.keys())
+@pytest.mark.parametrize(("where", "error", "code"), INTERNAL_FAILURES.values(), ids=INTERNAL_FAILURES.keys())
 def test_trouble_of_ours_is_told_without_detail(where: str, error: Exception, code: str) -> None:
     """A server fault that clients retry; the operator learns the request's id and the kind of the failure."""
 
@@ -355,7 +355,7 @@ def test_trouble_of_ours_is_told_without_detail(where: str, error: Exception, co
     run_with_front_end(script)
 
 
-def test_a_region_whose_modules_are_not_known_here_is_trouble_of_ours() -> None:
+def test_a_region_without_known_modules_is_an_internal_error() -> None:
     """Authentication may know more regions than this front end."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -367,7 +367,7 @@ def test_a_region_whose_modules_are_not_known_here_is_trouble_of_ours() -> None:
     run_with_front_end(script)
 
 
-def test_records_are_kept_for_a_second() -> None:
+def test_records_are_cached_for_a_second() -> None:
     """Within it the repository is asked once, later again; a change of another front end is then seen."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -387,7 +387,7 @@ def test_records_are_kept_for_a_second() -> None:
 
 
 @pytest.mark.parametrize(("operation", "keys"), [("Decrypt", 1), ("ReEncrypt", 2)])
-def test_a_version_that_a_kept_record_lacks_is_looked_up(operation: str, keys: int) -> None:
+def test_a_version_that_a_cached_record_lacks_is_looked_up(operation: str, keys: int) -> None:
     """Another front end may have rotated the key just now; what is nowhere costs one reading and one question."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -401,20 +401,20 @@ def test_a_version_that_a_kept_record_lacks_is_looked_up(operation: str, keys: i
         for version, reads, tokens in ((3, 0, {3: b"token 3"}), (4, 1, {4: b"token 4"}), (5, 1, {})):
             front_end.repository.reads = 0
             front_end.modules.asked.clear()
-            await front_end.call(operation, ciphertext_of(version))
+            await front_end.call(operation, make_decrypt_body(version))
             assert [item.keys[0].tokens for item in front_end.modules.asked] == [tokens]
             assert front_end.repository.reads == reads * keys
 
     run_with_front_end(script)
 
 
-def test_that_a_key_is_not_there_is_not_kept() -> None:
+def test_a_missing_key_is_not_cached() -> None:
     """A key or alias that another front end makes is found at once."""
 
     async def script(front_end: FrontEnd) -> None:
-        assert (await front_end.call("DescribeKey", NAMED)).status == 400
+        assert (await front_end.call("DescribeKey", ALIAS_REQUEST_BODY)).status == 400
         await front_end.repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),)))
-        assert (await front_end.call("DescribeKey", NAMED)).status == 200
+        assert (await front_end.call("DescribeKey", ALIAS_REQUEST_BODY)).status == 200
 
     run_with_front_end(script)
 
@@ -423,26 +423,26 @@ def test_a_front_end_reads_its_own_writes() -> None:
     """After its change neither the record nor the alias from before is used, within the second or not."""
 
     async def script(front_end: FrontEnd) -> None:
-        aliases = KeyTransaction((make_new_key(OTHER),), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),))
+        aliases = KeyTransaction((make_new_key(OTHER_KEY),), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),))
         await front_end.repository.apply(aliases)
-        await front_end.call("DescribeKey", NAMED)
+        await front_end.call("DescribeKey", ALIAS_REQUEST_BODY)
         move = KeyTransaction(
             (make_key_update(front_end.modules.asked[-1].keys[0], b"head 1"),),
-            (AliasChange(ACCOUNT, REGION, ALIAS, OTHER, KEY),),
+            (AliasChange(ACCOUNT, REGION, ALIAS, OTHER_KEY, KEY),),
         )
         front_end.modules.answer = lambda item: make_success(item, b"", move)
-        body = json.dumps({"AliasName": ALIAS, "TargetKeyId": OTHER}).encode()
+        body = json.dumps({"AliasName": ALIAS, "TargetKeyId": OTHER_KEY}).encode()
         assert (await front_end.call("UpdateAlias", body)).status == 200
         front_end.modules.answer = lambda item: make_success(item, b"{}")
         await front_end.call("DescribeKey", DESCRIBE)
         assert front_end.modules.asked[-1].keys[0].head == b"head 1"
-        await front_end.call("DescribeKey", NAMED)
+        await front_end.call("DescribeKey", ALIAS_REQUEST_BODY)
         assert front_end.modules.asked[-1].keys[0].head == b"head 0"
 
     run_with_front_end(script)
 
 
-def test_a_change_is_durable_before_the_client_is_answered() -> None:
+def test_a_change_is_durable_before_the_response() -> None:
     """The module's change is stored before the client is answered."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -457,7 +457,7 @@ def test_a_change_is_durable_before_the_client_is_answered() -> None:
     run_with_front_end(script)
 
 
-def test_a_use_is_noted_before_the_client_is_answered() -> None:
+def test_key_usage_is_recorded_before_the_response() -> None:
     """The outdated cached record is not used again."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -474,7 +474,7 @@ def test_a_use_is_noted_before_the_client_is_answered() -> None:
 
 
 @pytest.mark.parametrize("error", [ConflictError("late"), FencedError("fenced"), RepositoryUnavailable("full")])
-def test_a_use_that_cannot_be_noted_is_answered_and_not_made_again(error: Exception) -> None:
+def test_a_request_succeeds_without_a_retry_if_key_usage_cannot_be_recorded(error: Exception) -> None:
     """The next use is noted."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -494,7 +494,7 @@ def test_a_use_that_cannot_be_noted_is_answered_and_not_made_again(error: Except
     run_with_front_end(script)
 
 
-def test_a_change_that_comes_second_is_made_again_from_the_first() -> None:
+def test_a_change_that_loses_a_race_is_retried_on_the_new_record() -> None:
     """The module is shown the record as it is now, and asked the very same request again."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -519,7 +519,7 @@ def test_a_change_that_comes_second_is_made_again_from_the_first() -> None:
 
 
 @pytest.mark.parametrize("error", [ConflictError("always"), FencedError("always")])
-def test_a_change_that_always_comes_second_ends_in_throttling(error: Exception) -> None:
+def test_a_change_that_loses_every_race_is_throttled(error: Exception) -> None:
     """There is an end to trying, and clients know to come later."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -536,7 +536,7 @@ def test_a_change_that_always_comes_second_ends_in_throttling(error: Exception) 
     run_with_front_end(script)
 
 
-def test_a_name_that_is_taken_meanwhile_exists_already() -> None:
+def test_a_name_taken_concurrently_is_reported_as_already_existing() -> None:
     """CreateAlias learns from the repository that another one was first."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -554,7 +554,7 @@ def test_a_name_that_is_taken_meanwhile_exists_already() -> None:
     run_with_front_end(script)
 
 
-def test_a_key_more_than_the_account_may_have_is_not_made() -> None:
+def test_a_key_beyond_the_account_quota_is_not_created() -> None:
     """CreateKey learns it from the repository, which alone knows how many there are."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -582,7 +582,7 @@ def test_a_proof_that_makes_the_same_key_twice_fails_closed() -> None:
 @pytest.mark.parametrize(
     ("code", "status", "tried_again"), [("KMSInternalException", 500, 1), ("DisabledException", 400, 0)]
 )
-def test_what_may_be_the_fault_of_a_kept_record_is_tried_with_a_fresh_one(
+def test_an_error_that_a_stale_record_could_cause_is_retried_with_a_fresh_one(
     code: str, status: int, tried_again: int
 ) -> None:
     """A ciphertext of a version that another front end made a moment ago can be decrypted; once is enough."""
@@ -598,7 +598,7 @@ def test_what_may_be_the_fault_of_a_kept_record_is_tried_with_a_fresh_one(
     run_with_front_end(script)
 
 
-def test_a_module_that_knows_a_newer_record_is_shown_what_is_stored_now() -> None:
+def test_the_record_is_reloaded_if_a_module_knows_a_newer_one() -> None:
     """Though the one that it refused was read for this very request."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -611,12 +611,12 @@ def test_a_module_that_knows_a_newer_record_is_shown_what_is_stored_now() -> Non
 
 
 @pytest.mark.parametrize(("operation", "body"), [("Encrypt", ENCRYPT), ("CreateKey", b"{}")])
-def test_who_needs_what_a_module_has_to_prepare_waits_for_it(operation: str, body: bytes) -> None:
+def test_only_requests_that_need_a_modules_background_work_wait_for_it(operation: str, body: bytes) -> None:
     """And nobody else does."""
 
     async def story() -> None:
         front_end = FrontEnd()
-        await front_end.with_key()
+        await front_end.store_key()
         await front_end.call("Encrypt", ENCRYPT)
         answer, codes = front_end.modules.answer, iter((NOT_READY_ERROR_CODE,) * 5)
 
@@ -634,7 +634,7 @@ def test_who_needs_what_a_module_has_to_prepare_waits_for_it(operation: str, bod
     simulate(story, 1)
 
 
-def test_nobody_waits_without_end_and_not_all_of_an_account() -> None:
+def test_waiting_requests_are_limited_in_time_and_per_account() -> None:
     """They are throttled, and SDKs retry them."""
 
     async def story() -> None:
@@ -651,7 +651,7 @@ def test_nobody_waits_without_end_and_not_all_of_an_account() -> None:
     simulate(story, 1)
 
 
-def test_what_needs_a_key_store_is_not_answered_without_it() -> None:
+def test_a_request_that_needs_a_key_store_fails_without_it() -> None:
     """Also if the key's record is cached."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -662,7 +662,7 @@ def test_what_needs_a_key_store_is_not_answered_without_it() -> None:
     run_with_front_end(script)
 
 
-def test_a_grant_token_has_the_key_read_anew() -> None:
+def test_a_grant_token_bypasses_the_record_cache() -> None:
     """So that the grant, which another front end made a moment ago, counts at once."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -677,7 +677,7 @@ def test_a_grant_token_has_the_key_read_anew() -> None:
 
 
 @pytest.mark.parametrize(("operation", "body"), [("Encrypt", ENCRYPT), ("ListKeys", b"{}"), ("GenerateRandom", b"{}")])
-def test_what_a_module_refuses_of_fresh_records_is_refused(operation: str, body: bytes) -> None:
+def test_a_rejection_with_fresh_records_is_not_retried(operation: str, body: bytes) -> None:
     """Nothing newer could be shown, so nothing is tried again."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -688,13 +688,13 @@ def test_what_a_module_refuses_of_fresh_records_is_refused(operation: str, body:
     run_with_front_end(script)
 
 
-def test_a_page_has_one_more_than_is_shown() -> None:
+def test_a_page_is_read_with_one_extra_record() -> None:
     """So that the module sees whether there is more; names travel beside their keys."""
 
     async def script(front_end: FrontEnd) -> None:
         names = [AliasName(f"alias/{replication_message}") for replication_message in "abc"]
         aliases = tuple(AliasChange(ACCOUNT, REGION, name, KEY, None) for name in names)
-        await front_end.repository.apply(KeyTransaction((make_new_key(OTHER),), aliases))
+        await front_end.repository.apply(KeyTransaction((make_new_key(OTHER_KEY),), aliases))
         await front_end.call("ListKeys", b'{"Limit":1}')
         assert [key.tokens for key in front_end.modules.asked[-1].keys] == [{}, {}]
         assert not front_end.modules.asked[-1].names
@@ -750,7 +750,7 @@ def test_a_front_end_that_cannot_serve_sends_its_clients_away() -> None:
     run_with_front_end(script)
 
 
-def test_probes_tell_a_process_that_works_from_one_that_can_serve() -> None:
+def test_probes_distinguish_liveness_from_readiness() -> None:
     """What does not work elsewhere is no reason to restart this process."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -761,7 +761,7 @@ def test_probes_tell_a_process_that_works_from_one_that_can_serve() -> None:
     run_with_front_end(script)
 
 
-def test_who_asks_for_health_all_the_time_keeps_nobody_busy() -> None:
+def test_frequent_health_checks_share_a_cached_result() -> None:
     """Anyone may send health checks; one result serves all of them for 0.1 seconds."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -779,7 +779,7 @@ def test_who_asks_for_health_all_the_time_keeps_nobody_busy() -> None:
     run_with_front_end(script)
 
 
-def _client(port: int) -> Any:
+def _make_client(port: int) -> Any:
     return boto3.client(
         "kms",
         region_name=REGION,
@@ -789,7 +789,7 @@ def _client(port: int) -> Any:
     )
 
 
-def test_boto3_understands_what_comes_over_http() -> None:
+def test_boto3_parses_the_http_responses() -> None:
     """Answers, errors and empty answers, through the real server."""
     front_end = FrontEnd()
     answers = {
@@ -803,7 +803,7 @@ def test_boto3_understands_what_comes_over_http() -> None:
         return answers[headers[b"x-amz-target"]](item)
 
     def use(port: int) -> None:
-        client = _client(port)
+        client = _make_client(port)
         assert client.encrypt(KeyId=KEY, Plaintext=b"hello")["CiphertextBlob"] == b"\x01\x02\x03"
         empty = client.disable_key(KeyId=KEY)["ResponseMetadata"]
         assert (empty["HTTPStatusCode"], empty["RequestId"]) == (200, empty["HTTPHeaders"]["x-amzn-requestid"])
@@ -814,7 +814,7 @@ def test_boto3_understands_what_comes_over_http() -> None:
         assert caught.value.response["Error"]["Code"] == "KMSInvalidStateException"
 
     async def script() -> None:
-        await front_end.with_key()
+        await front_end.store_key()
         front_end.modules.answer = answer
         async with run_http_server(front_end.application) as port:
             await asyncio.to_thread(use, port)
@@ -824,12 +824,12 @@ def test_boto3_understands_what_comes_over_http() -> None:
     assert front_end.authentication.asked[0].secure is False
 
 
-def test_what_a_client_says_about_its_address_is_not_believed() -> None:
+def test_forwarding_headers_from_a_client_are_ignored() -> None:
     """A forwarding header changes neither source nor scheme."""
     front_end = FrontEnd()
 
     async def script() -> None:
-        await front_end.with_key()
+        await front_end.store_key()
         async with run_http_server(front_end.application) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             head = (

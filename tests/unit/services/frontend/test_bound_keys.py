@@ -14,7 +14,7 @@ from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, KeyStat
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import FrontEnd, ModuleDomain
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 
 
 class KeyStoreService:
@@ -36,13 +36,13 @@ class KeyStoreService:
         if self.down:
             raise PeerUnavailable("the key store service is down")
         answer = KeyStoreResponse(request=request, content=BACKING_KEY_MAPPINGS_CODEC.encode(self.wanted))
-        return sign_response(answer, person("key stores").key.sign_ed25519)
+        return sign_response(answer, make_person("key stores").key.sign_ed25519)
 
 
-def test_it_is_told_what_the_repository_has() -> None:
+def test_the_key_store_service_gets_the_records_from_the_repository() -> None:
     """The sealed head of a key, or nothing; it begins anew after trouble, which is reported once."""
-    domain = ModuleDomain(1).with_key()
-    created = FrontEnd(domain).single("CreateKey", b"{}").change
+    domain = ModuleDomain(1).install_domain_key()
+    created = FrontEnd(domain).submit_one("CreateKey", b"{}").change
     assert created is not None
     (key,) = created.keys
     one, missing = (

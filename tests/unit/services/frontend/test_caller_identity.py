@@ -18,11 +18,11 @@ from tests.unit.services.frontend.fakes import ACCOUNT, PROOF, ClientResponse, F
 BODY = b"Action=GetCallerIdentity&Version=2011-06-15"
 FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
 ID = "00000000-0000-0000-0000-000000000000"
-UNKNOWN = "UnknownOperationException"
+UNKNOWN_OPERATION_CODE = "UnknownOperationException"
 ACTION, VERSION = BODY.split(b"&")
 
 
-def refusal(answer: ClientResponse, code: str, message: str) -> None:
+def assert_error_response(answer: ClientResponse, code: str, message: str) -> None:
     """Fail unless the answer is this error, with an id of its own."""
     request_id = answer.headers["x-amzn-RequestId"]
     assert answer.body == render_error("sts", code, message, request_id)
@@ -32,7 +32,7 @@ def refusal(answer: ClientResponse, code: str, message: str) -> None:
 @pytest.mark.parametrize(
     ("context", "user_id"), [({}, ACCOUNT), ({"aws:userid": "AROAEXAMPLE:nightly"}, "AROAEXAMPLE:nightly")]
 )
-def test_the_proof_says_who_asks(context: dict[str, str], user_id: str) -> None:
+def test_the_caller_identity_comes_from_the_proof(context: dict[str, str], user_id: str) -> None:
     """A root user's id is the number of the account. No module is asked."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -51,12 +51,12 @@ def test_the_proof_says_who_asks(context: dict[str, str], user_id: str) -> None:
     run_with_front_end(script)
 
 
-def test_who_is_not_authentic_is_told_in_xml() -> None:
+def test_an_authentication_failure_gets_an_xml_error() -> None:
     """Internal errors are reported to operators, and not revealed to callers."""
 
     async def script(front_end: FrontEnd) -> None:
         front_end.authentication.error = ServiceError("InvalidSignatureException", "does not match")
-        refusal(await front_end.call("", BODY, headers=FORM), "SignatureDoesNotMatch", "does not match")
+        assert_error_response(await front_end.call("", BODY, headers=FORM), "SignatureDoesNotMatch", "does not match")
         front_end.authentication.error = PeerUnavailable("gone")
         assert (await front_end.call("", BODY, headers=FORM)).status == 503
         assert front_end.reported == []
@@ -69,13 +69,13 @@ def test_who_is_not_authentic_is_told_in_xml() -> None:
     run_with_front_end(script)
 
 
-def test_no_other_operation_of_sts_is_there() -> None:
+def test_other_sts_operations_are_not_served() -> None:
     """Nobody is asked about it."""
 
     async def script(front_end: FrontEnd) -> None:
         answer = await front_end.call("", b"Action=GetSessionToken&Version=2011-06-15", headers=FORM)
         assert answer.status == 400
-        refusal(
+        assert_error_response(
             answer,
             "InvalidAction",
             "GetCallerIdentity is the only AWS STS operation at this endpoint. Send other AWS STS and AWS IAM requests "
@@ -86,7 +86,7 @@ def test_no_other_operation_of_sts_is_there() -> None:
     run_with_front_end(script)
 
 
-def test_get_caller_identity_is_asked_by_its_parameters() -> None:
+def test_get_caller_identity_is_recognized_in_either_parameter_order() -> None:
     """In either order."""
     reject_other_sts_operations(ACTION + b"&" + VERSION)
     reject_other_sts_operations(VERSION + b"&" + ACTION)
@@ -105,7 +105,7 @@ def test_get_caller_identity_is_asked_by_its_parameters() -> None:
         b"&" * 1_000_000,
     ],
 )
-def test_whatever_else_is_asked_is_unknown(body: bytes) -> None:
+def test_any_other_body_is_an_unknown_operation(body: bytes) -> None:
     """Another operation, another version, and what is not the one form of the request."""
     with pytest.raises(ServiceError) as refused:
         reject_other_sts_operations(body)
@@ -121,11 +121,11 @@ def test_whatever_else_is_asked_is_unknown(body: bytes) -> None:
         {"headers": {**FORM, "X-Amz-Target": "AWSSecurityTokenServiceV20110615.GetCallerIdentity"}},
     ],
 )
-def test_what_is_not_of_the_query_protocol_is_answered_in_json(request_: dict[str, Any]) -> None:
+def test_a_request_outside_the_query_protocol_gets_a_json_response(request_: dict[str, Any]) -> None:
     """Another method, another path, another type, or a target."""
 
     async def script(front_end: FrontEnd) -> None:
-        assert (await front_end.call("", BODY, **request_)).error == (400, UNKNOWN, None)
+        assert (await front_end.call("", BODY, **request_)).error == (400, UNKNOWN_OPERATION_CODE, None)
         assert front_end.authentication.asked == []
 
     run_with_front_end(script)

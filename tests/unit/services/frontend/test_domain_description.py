@@ -31,63 +31,82 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
 from tests.simulators.loop import simulate
 from tests.simulators.modules import FrontEnd, ModuleDomain
-from tests.unit.core.policy.world import ALICE, ROOT, compile_attached_policy, decide, request, statement
+from tests.unit.core.policy.world import (
+    ALICE,
+    ROOT,
+    compile_attached_policy,
+    decide,
+    make_policy_request,
+    make_statement,
+)
 from tests.unit.persistence.conftest import database, repository, server  # noqa: F401 - fixtures
 
 ACTION = "keystead:DescribeDomain"
 OPERATORS_POLICY = json.dumps({"Statement": {"Effect": "Allow", "Action": ["*", ACTION], "Resource": "*"}})
 
 
-def of_account(*statements):
+def make_account_policy(*statements):
     return compile_attached_policy(*statements, kind=PolicyKind.ACCOUNT)
 
 
-NAMED = of_account(statement(Action=["*", "Keystead:describedomain"]))
-OWN = compile_attached_policy(statement(Action=ACTION))
+ACCOUNT_POLICY_NAMING_ACTION = make_account_policy(make_statement(Action=["*", "Keystead:describedomain"]))
+IDENTITY_POLICY = compile_attached_policy(make_statement(Action=ACTION))
 
 
 @pytest.mark.parametrize(
     ("caller", "policies", "outcome"),
     [
         (ROOT, (), "ACCOUNT"),
-        (ALICE, (OWN,), "ACCOUNT"),
-        (ROOT, (of_account(statement(Action="*")),), "ACCOUNT"),
-        (ROOT, (of_account(statement(Action="keystead:Describe*")),), "ACCOUNT"),
-        (ROOT, (of_account(statement(NotAction=ACTION), statement(Action="*")),), "ACCOUNT"),
+        (ALICE, (IDENTITY_POLICY,), "ACCOUNT"),
+        (ROOT, (make_account_policy(make_statement(Action="*")),), "ACCOUNT"),
+        (ROOT, (make_account_policy(make_statement(Action="keystead:Describe*")),), "ACCOUNT"),
+        (ROOT, (make_account_policy(make_statement(NotAction=ACTION), make_statement(Action="*")),), "ACCOUNT"),
         (
             ROOT,
-            (of_account(statement(Action="*"), statement(Action=ACTION, Condition={"Null": {"a:b": "false"}})),),
+            (
+                make_account_policy(
+                    make_statement(Action="*"), make_statement(Action=ACTION, Condition={"Null": {"a:b": "false"}})
+                ),
+            ),
             "ACCOUNT",
         ),
-        (ROOT, (NAMED,), "allowed"),
-        (ALICE, (NAMED,), "IDENTITY"),
-        (ALICE, (NAMED, OWN), "allowed"),
-        (ALICE, (NAMED, OWN, compile_attached_policy(statement("Deny", Action="*"))), "explicit"),
+        (ROOT, (ACCOUNT_POLICY_NAMING_ACTION,), "allowed"),
+        (ALICE, (ACCOUNT_POLICY_NAMING_ACTION,), "IDENTITY"),
+        (ALICE, (ACCOUNT_POLICY_NAMING_ACTION, IDENTITY_POLICY), "allowed"),
+        (
+            ALICE,
+            (
+                ACCOUNT_POLICY_NAMING_ACTION,
+                IDENTITY_POLICY,
+                compile_attached_policy(make_statement("Deny", Action="*")),
+            ),
+            "explicit",
+        ),
     ],
 )
-def test_operators_must_allow_it_to_the_account_by_name(caller, policies, outcome):
-    assert decide(None, request(caller, ACTION, "*"), policies) == outcome
+def test_an_account_policy_must_allow_describe_domain_by_name(caller, policies, outcome):
+    assert decide(None, make_policy_request(caller, ACTION, "*"), policies) == outcome
 
 
 @pytest.fixture
 def domain():
-    return ModuleDomain().with_key()
+    return ModuleDomain().install_domain_key()
 
 
-async def described(domain, progress, policies=(OPERATORS_POLICY,)):
+async def fetch_description(domain, progress, policies=(OPERATORS_POLICY,)):
     """Return the answer that a root user gets while only the first module answers, or the code of the error."""
 
     async def modules():
         return {domain.hosts[0].member.id}
 
-    outcome = FrontEnd(domain).single(DESCRIBE_DOMAIN_OPERATION, b"{}", account_policies=policies)
+    outcome = FrontEnd(domain).submit_one(DESCRIBE_DOMAIN_OPERATION, b"{}", account_policies=policies)
     stage = DescribeDomainStage(domain, progress, modules, dict, domain.clock, "9.9")
     outcome = (await stage.complete(None, ExecutedRequest(outcome))).outcome
     return json.loads(bytes(outcome.body)) if outcome.body else outcome.code
 
 
 @asynccontextmanager
-async def installed(name, domain):
+async def open_repository_with_genesis(name, domain):
     """Return a repository in which a coordinator has recorded the domain's first version."""
     async with open_database_context(name) as stored:
         tokens = SqlTokenRepository(stored)
@@ -113,13 +132,13 @@ async def accept(tokens, token, version, predecessor):
     return position.hash
 
 
-def test_nothing_is_read_for_whom_a_module_refuses(domain):
-    assert asyncio.run(described(domain, None, policies=())) == "AccessDeniedException"
+def test_nothing_is_read_for_a_denied_caller(domain):
+    assert asyncio.run(fetch_description(domain, None, policies=())) == "AccessDeniedException"
 
 
-def test_an_installation_names_its_change_and_whom_it_waits_for(domain, repository):  # noqa: F811
+def test_an_installation_names_its_change_and_the_pending_members(domain, repository):  # noqa: F811
     async def scenario():
-        async with installed(repository, domain) as stored:
+        async with open_repository_with_genesis(repository, domain) as stored:
             tokens, progress, one = (
                 SqlTokenRepository(stored),
                 SqlDomainStatusReader(stored),
@@ -127,10 +146,10 @@ def test_an_installation_names_its_change_and_whom_it_waits_for(domain, reposito
             )
             second = await accept(tokens, domain.propose(AddDomainKey()), 2, domain.hash)
             await tokens.save_promise_to_install_token(second, domain.hosts[1].member.id, b"promise")
-            promising = await described(domain, progress)
+            promising = await fetch_description(domain, progress)
             await tokens.set_token_installation_stage(second, TokenInstallationStage.SPREADING)
             await tokens.mark_token_installed_on_member(second, one, 0)
-            return promising, await described(domain, progress)
+            return promising, await fetch_description(domain, progress)
 
     promising, spreading = asyncio.run(scenario())
     change = {"DomainVersion": 2, "Change": "add-domain-key", "AcceptedDate": 2}
@@ -142,9 +161,9 @@ def test_an_installation_names_its_change_and_whom_it_waits_for(domain, reposito
     assert {"Rotation", "LastBackup"}.isdisjoint(spreading)
 
 
-def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F811
+def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, repository):  # noqa: F811
     async def scenario():
-        async with installed(repository, domain) as stored:
+        async with open_repository_with_genesis(repository, domain) as stored:
             await accept(SqlTokenRepository(stored), b"damaged", 2, domain.hash)
             await SqlDomainKeyWriteControl(stored).allow_writes(domain.state.newest_key_id, 0)
             rotation = Rotation(
@@ -153,7 +172,7 @@ def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F
             await SqlRotationRepository(stored).begin(rotation)
             backup = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, 5000, 1, ?)"
             await stored.write(lambda transaction: transaction.execute(backup, (b"b" * 16, b"a key long gone.")))
-            return await described(domain, SqlDomainStatusReader(stored))
+            return await fetch_description(domain, SqlDomainStatusReader(stored))
 
     answer = asyncio.run(scenario())
     assert answer["Versions"][0]["Change"] == "unknown"
@@ -164,7 +183,7 @@ def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F
     assert "KeysPerSecond" not in rotation
 
 
-class Rewrapping:
+class RewrappingRepository:
     """A repository whose rotation goes on by 600 keys in the two seconds between two looks."""
 
     def __init__(self, domain):
@@ -190,7 +209,7 @@ class Rewrapping:
 
 
 def test_rate_and_time_left_are_measured(domain):
-    rotation = simulate(lambda: described(domain, Rewrapping(domain)))["Rotation"]
+    rotation = simulate(lambda: fetch_description(domain, RewrappingRepository(domain)))["Rotation"]
     figures = [rotation[name] for name in ("RewrappedKeys", "RemainingKeys", "KeysPerSecond", "SecondsLeft")]
     assert figures == [1200, 3001, 300, 11]
 

@@ -21,23 +21,23 @@ from tests.simulators.loop import simulate
 from tests.simulators.regions import FAR, NEAR, Regions
 
 
-def test_letters_go_out_by_themselves_and_wait_for_a_region_that_is_down() -> None:
+def test_replication_messages_are_sent_automatically_and_wait_for_a_region_that_is_down() -> None:
     """A change is carried at once; what a start finds undone, or could not be reached, when that is possible."""
     regions = Regions()
-    key = regions.replicated(FAR)
+    key = regions.create_replicated_key(FAR)
     near, far = regions.of[NEAR], regions.of[FAR]
     far.down = True
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
     complaints: list[str] = []
     versions: list[int] = []
 
     async def scenario() -> None:
         running = asyncio.create_task(Replicator(regions.access, complaints.append).run())
         await asyncio.sleep(5 * RETRY_INTERVAL_SECONDS)
-        versions.append(len((await near.opened_now(key)).metadata.versions))
+        versions.append(len((await near.open_key_async(key)).metadata.versions))
         far.down = False
         await asyncio.sleep(3 * RETRY_INTERVAL_SECONDS)
-        versions.append(len((await far.opened_now(key)).metadata.versions))
+        versions.append(len((await far.open_key_async(key)).metadata.versions))
         running.cancel()
 
     simulate(scenario, 1)
@@ -49,7 +49,7 @@ def test_letters_go_out_by_themselves_and_wait_for_a_region_that_is_down() -> No
 def test_the_primary_key_lists_a_replica_as_soon_as_it_is_made(*, down: bool) -> None:
     """The client is answered then, and soon in any case if the regions do not reach each other."""
     regions = Regions()
-    key = regions.replicated()
+    key = regions.create_replicated_key()
     regions.waits_for_replication = True
     listed: list[str] = []
 
@@ -66,7 +66,7 @@ def test_the_primary_key_lists_a_replica_as_soon_as_it_is_made(*, down: bool) ->
     assert listed == ([] if down else [FAR])
 
 
-class Captured:
+class CompromisedModules:
     """Modules with the same answer to every replication message."""
 
     def __init__(self, answer: Response, reader: Region = FAR) -> None:
@@ -88,10 +88,10 @@ class Captured:
         """Hear of what was written."""
 
 
-def captured_by(captured: Captured) -> Regions:
+def make_regions_with_modules(captured: CompromisedModules) -> Regions:
     """Return regions with a key that has something to tell, and these modules."""
     regions = Regions()
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=regions.replicated(FAR))
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=regions.create_replicated_key(FAR))
     regions.access |= {name: replace(access, modules=captured) for name, access in regions.access.items()}
     return regions
 
@@ -101,12 +101,12 @@ def captured_by(captured: Captured) -> Regions:
 )
 def test_modules_that_are_never_done_keep_no_other_key_waiting(answer: ApplyReplicationResponse) -> None:
     """Their key is due again later, like one of a region that is down."""
-    assert not captured_by(Captured(answer)).settle()
+    assert not make_regions_with_modules(CompromisedModules(answer)).settle()
 
 
-def test_a_letter_for_a_region_that_is_not_known_here_is_complained_of() -> None:
+def test_a_replication_message_for_an_unknown_region_is_reported() -> None:
     """The key is due again, as that region may be configured later."""
-    regions = captured_by(Captured(ApplyReplicationResponse(None, b""), Region("us-east-1")))
+    regions = make_regions_with_modules(CompromisedModules(ApplyReplicationResponse(None, b""), Region("us-east-1")))
     assert not regions.settle()
     assert regions.complaints == ["PeerUnavailable: no modules are configured for region us-east-1"]
 
@@ -116,10 +116,10 @@ def test_a_letter_for_a_region_that_is_not_known_here_is_complained_of() -> None
     [PendingReplicationResponse(()), ApplyReplicationResponse(None, b"")],
     ids=["too little", "something else"],
 )
-def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Response) -> None:
+def test_a_failed_query_for_keys_to_replicate_is_retried(answer: Response) -> None:
     """An interrupted replication is still due."""
     complaints: list[str] = []
-    replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
+    replicator = Replicator(make_regions_with_modules(CompromisedModules(answer)).access, complaints.append)
     assert not asyncio.run(replicator.queue_keys_with_unreplicated_changes())
     assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]
 
@@ -132,11 +132,11 @@ def test_a_record_that_a_failover_could_discard_is_neither_sent_nor_acknowledged
         raise RepositoryUnavailable("the standby does not respond")
 
     regions = Regions()
-    key = regions.replicated(FAR)
-    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+    key = regions.create_replicated_key(FAR)
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
 
     def count_versions():
-        return [len(asyncio.run(regions.of[name].opened_now(key)).metadata.versions) for name in (NEAR, FAR)]
+        return [len(asyncio.run(regions.of[name].open_key_async(key)).metadata.versions) for name in (NEAR, FAR)]
 
     with monkeypatch.context() as patch:
         patch.setattr(regions.access[region].reader, "get_durable_record", fail_to_commit)

@@ -11,7 +11,7 @@ from tests.unit.services.frontend.fakes import CONTENT_TYPE, KEY, FrontEnd, make
 ENCRYPT = f'{{"KeyId":"{KEY}","Plaintext":"aGVsbG8="}}'.encode()
 
 
-def counted(meter: RequestMetrics, metric: metrics.Metric) -> dict[tuple[str, ...], float]:
+def get_samples(meter: RequestMetrics, metric: metrics.Metric) -> dict[tuple[str, ...], float]:
     """Return the samples of a metric by their labels."""
     return {sample.labels: sample.value for sample in meter.collect_samples() if sample.metric == metric.name}
 
@@ -36,14 +36,14 @@ def test_each_request_is_counted_by_operation_and_outcome() -> None:
 
     run_with_front_end(script)
     (meter,) = meters
-    assert counted(meter, metrics.FRONT_END_REQUESTS_METRIC) == {
+    assert get_samples(meter, metrics.FRONT_END_REQUESTS_METRIC) == {
         ("Encrypt", "success"): 2,
         ("Encrypt", "client_error"): 1,
         ("Encrypt", "throttled"): 1,
         ("Decrypt", "server_error"): 1,
         ("unknown", "client_error"): 2,
     }
-    assert counted(meter, metrics.REQUEST_ERRORS_METRIC) == {
+    assert get_samples(meter, metrics.REQUEST_ERRORS_METRIC) == {
         ("SerializationException",): 1,
         ("ThrottlingException",): 1,
         ("DependencyTimeoutException",): 1,
@@ -51,7 +51,7 @@ def test_each_request_is_counted_by_operation_and_outcome() -> None:
     }
 
 
-def test_who_asks_for_his_identity_is_counted() -> None:
+def test_get_caller_identity_is_counted() -> None:
     """That is the one operation of another service."""
     meters = []
 
@@ -64,7 +64,7 @@ def test_who_asks_for_his_identity_is_counted() -> None:
         await front_end.call("", body, headers=headers)
 
     run_with_front_end(script)
-    assert counted(meters[0], metrics.FRONT_END_REQUESTS_METRIC) == {
+    assert get_samples(meters[0], metrics.FRONT_END_REQUESTS_METRIC) == {
         ("GetCallerIdentity", "success"): 1,
         ("GetCallerIdentity", "client_error"): 1,
     }
@@ -89,4 +89,4 @@ def test_errors_that_no_model_has_share_a_label() -> None:
     meter = RequestMetrics()
     for number in range(3):
         meter.record_request("Encrypt", f"Invented{number}", meter.now())
-    assert counted(meter, metrics.REQUEST_ERRORS_METRIC) == {("unknown",): 3}
+    assert get_samples(meter, metrics.REQUEST_ERRORS_METRIC) == {("unknown",): 3}

@@ -28,10 +28,10 @@ from tests.unit.services.frontend.fakes import (
 )
 
 ENCRYPT = json.dumps({"KeyId": KEY, "Plaintext": "aGVsbG8="}).encode()
-TRACE = "0af7651916cd43dd8448eb211c80319c"
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 
 
-def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplication]:
+def make_application_factory(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplication]:
     """Return what makes the front end's application again, with wrapped parts."""
     parts = vars(front_end.application)
 
@@ -46,14 +46,14 @@ def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplicatio
     return make
 
 
-def spans(script: Callable[[FrontEnd], Awaitable[None]]) -> list[ReadableSpan]:
+def collect_spans(script: Callable[[FrontEnd], Awaitable[None]]) -> list[ReadableSpan]:
     """Return the spans of the requests in a script, in the order in which they end."""
     exporter = InMemorySpanExporter()
     provider = TracerProvider(ParentBased(ALWAYS_ON), shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(exporter))
 
     async def with_traces(front_end: FrontEnd) -> None:
-        front_end.application = TracedApplication(maker(front_end), provider.get_tracer("test"))
+        front_end.application = TracedApplication(make_application_factory(front_end), provider.get_tracer("test"))
         await script(front_end)
 
     run_with_front_end(with_traces)
@@ -69,10 +69,10 @@ def test_a_request_has_a_span_with_its_stages() -> None:
             item, b"", KeyTransaction((make_key_update(item.keys[0], b"head 1"),))
         )
         body = json.dumps({"KeyId": KEY}).encode()
-        traceparent = f"00-{TRACE}-b7ad6b7169203331-01"
+        traceparent = f"00-{TRACE_ID}-b7ad6b7169203331-01"
         assert (await front_end.call("", body, headers=headers | {"traceparent": traceparent})).status == 200
 
-    *stages, request = spans(script)
+    *stages, request = collect_spans(script)
     assert [span.name for span in stages] == [
         "authenticate",
         "read records",
@@ -81,7 +81,7 @@ def test_a_request_has_a_span_with_its_stages() -> None:
     ]
     assert request.name == "DisableKey"
     assert request.parent is not None
-    assert {f"{span.context.trace_id:032x}" for span in (*stages, request)} == {TRACE}
+    assert {f"{span.context.trace_id:032x}" for span in (*stages, request)} == {TRACE_ID}
     assert {span.parent.span_id for span in stages if span.parent} == {request.context.span_id}
     assert request.attributes == {
         "rpc.system": "aws-api",
@@ -103,7 +103,7 @@ def test_a_failure_is_shown_by_its_kind() -> None:
             front_end.authentication.error = error
             await front_end.call("Encrypt", ENCRYPT)
 
-    denied, first, unavailable, second = spans(script)
+    denied, first, unavailable, second = collect_spans(script)
     assert [dict(span.attributes or {}) for span in (denied, unavailable)] == [
         {"error.type": "ServiceError"},
         {"error.type": "PeerUnavailable"},
@@ -112,17 +112,17 @@ def test_a_failure_is_shown_by_its_kind() -> None:
     assert not any("secret" in span.to_json() for span in (denied, first, unavailable, second))
 
 
-def test_what_is_not_sampled_or_no_operation_has_no_span() -> None:
+def test_unsampled_requests_and_non_operations_have_no_span() -> None:
     """It is served all the same."""
 
     async def script(front_end: FrontEnd) -> None:
         headers = {"X-Amz-Target": "TrentService.Encrypt", "Content-Type": CONTENT_TYPE}
-        unsampled = headers | {"traceparent": f"00-{TRACE}-b7ad6b7169203331-00"}
+        unsampled = headers | {"traceparent": f"00-{TRACE_ID}-b7ad6b7169203331-00"}
         assert (await front_end.call("", ENCRYPT, headers=unsampled)).status == 200
         assert (await front_end.call("MakeCoffee", ENCRYPT)).status == 400
         assert (await front_end.call("", method="GET", path="/livez", headers={})).status == 200
 
-    assert spans(script) == []
+    assert collect_spans(script) == []
 
 
 @pytest.mark.parametrize(
@@ -136,11 +136,14 @@ def test_what_is_not_sampled_or_no_operation_has_no_span() -> None:
         ({"OTEL_TRACES_EXPORTER": "otlp"}, True),
     ],
 )
-def test_the_environment_decides_about_traces(
+def test_environment_variables_configure_tracing(
     monkeypatch: pytest.MonkeyPatch, environment: dict[str, str], *, is_traced: bool
 ) -> None:
     """If OpenTelemetry is not installed, requests are served without traces, and the log says so."""
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
     reported: list[str] = []
-    assert type(build_traced_application(maker(FrontEnd()), environment, reported.append)) is KmsApplication
+    assert (
+        type(build_traced_application(make_application_factory(FrontEnd()), environment, reported.append))
+        is KmsApplication
+    )
     assert len(reported) == is_traced

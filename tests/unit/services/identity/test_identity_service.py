@@ -15,17 +15,17 @@ from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import Rejection
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.front_end import call_application, make_http_request
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import SeededRandomness, SettableClock
 from tests.unit.services.authentication.joined_services import Wire
 
 FORM = {"Host": "localhost", "Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
 BODY = b"Action=GetCallerIdentity&Version=2011-06-15"
 ID = "01010101-0101-0101-0101-010101010101"
-DICE = SeededRandomness(2, "identity service")
+RANDOMNESS = SeededRandomness(2, "identity service")
 
 
-class Answering:
+class FakeRequestHandler:
     """What answers at an authentication service. It may never answer."""
 
     def __init__(self, name):
@@ -46,31 +46,31 @@ class World:
 
     def __init__(self, *permissions, names=()):
         self.wire = Wire()
-        one = person("identity", *(permissions or [Permission.IDENTIFY]))
+        one = make_person("identity", *(permissions or [Permission.IDENTIFY]))
         self.operators = {one.operator.id: one.operator}
         state: Any = SimpleNamespace(find_operator=self.operators.get)
-        self.services = {name: Answering(name) for name in ("near", "far")}
+        self.services = {name: FakeRequestHandler(name) for name in ("near", "far")}
         for name, answering in self.services.items():
             self.wire.services[name] = lambda answering=answering: ClientConnection(
-                *[None] * 3, lambda: state, None, SettableClock(), DICE, answering
+                *[None] * 3, lambda: state, None, SettableClock(), RANDOMNESS, answering
             )
         self.client = IdentityClient(
             self.wire, OperatorIdentity(operator=one.operator.id, key=one.key), "near", ["far"]
         )
         self.is_listed = True
         self.application = IdentityApplication(
-            self.client, lambda: self.is_listed, SettableClock(), RequestIdGenerator(DICE), names
+            self.client, lambda: self.is_listed, SettableClock(), RequestIdGenerator(RANDOMNESS), names
         )
 
-    async def ask(self, body=BODY, headers=FORM, **given):
+    async def send_request(self, body=BODY, headers=FORM, **given):
         """Return the response to a client."""
         return await call_application(self.application, make_http_request(headers, body, **given))
 
 
-def test_a_request_is_passed_on_as_received_and_so_is_its_answer():
+def test_requests_and_responses_are_forwarded_unchanged():
     async def script():
         world = World()
-        answers = await asyncio.gather(world.ask(), world.ask(b"Action=B"))
+        answers = await asyncio.gather(world.send_request(), world.send_request(b"Action=B"))
         assert [(one.status, one.body) for one in answers] == [(200, b"near")] * 2
         assert answers[0].headers == {"Content-Type": "text/xml", "Cache-Control": "no-store", "x-amzn-RequestId": ID}
         asked = world.services["near"].asked
@@ -82,10 +82,10 @@ def test_a_request_is_passed_on_as_received_and_so_is_its_answer():
 
 
 @pytest.mark.parametrize("given", [{"method": "PUT"}, {"path": "/sts"}, {"headers": {"Host": "a"}}])
-def test_only_forms_are_passed_on(given):
+def test_only_form_encoded_requests_are_forwarded(given):
     async def script():
         world = World()
-        answer = await world.ask(**given)
+        answer = await world.send_request(**given)
         assert answer.status == 400
         assert b"<Code>InvalidAction</Code>" in answer.body
         assert world.services["near"].asked == []
@@ -99,26 +99,26 @@ def test_another_host_answers_when_this_one_cannot():
     async def script():
         world = World()
         near = world.wire.services.pop("near")
-        assert (await world.ask()).body == b"far"
+        assert (await world.send_request()).body == b"far"
         world.wire.services.clear()
         world.client.close()
-        answer = await world.ask()
+        answer = await world.send_request()
         assert answer.status == 503
         assert b"<Code>ServiceUnavailable</Code>" in answer.body
         world.wire.services["next"] = near
         world.client.set_addresses("next")
-        assert (await world.ask()).body == b"near"
+        assert (await world.send_request()).body == b"near"
 
     asyncio.run(script())
 
 
-def test_what_may_have_been_done_is_not_asked_again():
+def test_a_request_that_may_have_been_executed_is_not_retried():
     """A service that ends may have made an access key before."""
 
     async def script():
         world = World()
         world.services["near"].is_silent = True
-        asking = asyncio.ensure_future(world.ask())
+        asking = asyncio.ensure_future(world.send_request())
         while not world.services["near"].asked:  # noqa: ASYNC110 - it has several steps to go
             await asyncio.sleep(0)
         world.client.close()
@@ -128,22 +128,22 @@ def test_what_may_have_been_done_is_not_asked_again():
     asyncio.run(script())
 
 
-def test_its_health_tells_what_is_missing():
+def test_the_health_check_reports_what_is_missing():
     async def script():
         world = World()
-        answer = await world.ask(method="GET", path="/readyz")
+        answer = await world.send_request(method="GET", path="/readyz")
         assert (answer.status, answer.body) == (200, b'{"authentication":true,"listed":true}')
-        assert (await world.ask(method="GET", path="/livez")).status == 200
+        assert (await world.send_request(method="GET", path="/livez")).status == 200
         stranger = World(Permission.SERVE)
         stranger.is_listed = False
-        answer = await stranger.ask(method="GET", path="/healthz")
+        answer = await stranger.send_request(method="GET", path="/healthz")
         assert (answer.status, answer.body) == (503, b'{"authentication":false,"listed":false}')
-        assert (await stranger.ask(method="GET", path="/livez")).status == 200
+        assert (await stranger.send_request(method="GET", path="/livez")).status == 200
 
     asyncio.run(script())
 
 
-def test_who_breaks_the_rules_of_http_is_told_in_xml():
+def test_malformed_http_gets_an_xml_error():
     """Clients could not read JSON here."""
     assert HTTP_REJECTIONS.keys() == set(Rejection)
     assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in HTTP_REJECTIONS[Rejection.TOO_BUSY]
@@ -167,7 +167,7 @@ def test_a_request_signed_for_another_host_is_not_passed_on(host, is_signed, sta
     async def script():
         world = World(names=["keys.example:7690", "login.example:443"])
         signature = {"Authorization": "AWS4-HMAC-SHA256 ..."} if is_signed else {}
-        assert (await world.ask(headers=FORM | signature | {"Host": host})).status == status
+        assert (await world.send_request(headers=FORM | signature | {"Host": host})).status == status
         assert len(world.services["near"].asked) == (status == 200)
 
     asyncio.run(script())

@@ -26,13 +26,13 @@ STORE = KeyStore(
     cluster="payments",
     password=PASSWORD,
 )
-OTHER = structs.replace(STORE, id="cks-2", cluster="copy")
+OTHER_STORE = structs.replace(STORE, id="cks-2", cluster="copy")
 MESSAGE = b"a ciphertext blob"
-NO_WORD_FOR_IT = 0x05
+CKR_GENERAL_ERROR = 0x05
 """CKR_GENERAL_ERROR."""
 
 
-def request(content: bytes = b"") -> KeyStoreRequest:
+def make_request(content: bytes = b"") -> KeyStoreRequest:
     """Return a request for one key."""
     return KeyStoreRequest(
         module=bytes(16),
@@ -58,7 +58,7 @@ def test_a_cluster_that_is_no_longer_configured_has_no_token() -> None:
 
 
 @pytest.fixture(scope="module")
-def compiled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UnreliableHsm]:
+def pkcs11_library(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UnreliableHsm]:
     """The PKCS #11 library, with a token for each cluster."""
     folder = tmp_path_factory.mktemp("hsm")
     with pytest.MonkeyPatch.context() as patch:
@@ -79,16 +79,16 @@ class Hsm:
 
     def connect(self, store: KeyStore = STORE) -> None:
         """Connect a key store, and generate its key."""
-        self._runner.run(self.clusters.connect(store, request()))
-        self._runner.run(self.clusters.provision_key(store, request()))
+        self._runner.run(self.clusters.connect(store, make_request()))
+        self._runner.run(self.clusters.provision_key(store, make_request()))
 
     def encrypt(self, store: KeyStore = STORE) -> bytes:
         """Encrypt the message."""
-        return self._runner.run(self.clusters.encrypt(store, request(MESSAGE)))
+        return self._runner.run(self.clusters.encrypt(store, make_request(MESSAGE)))
 
     def decrypt(self, sealed: bytes) -> bytes:
         """Decrypt."""
-        return self._runner.run(self.clusters.decrypt(STORE, request(sealed)))
+        return self._runner.run(self.clusters.decrypt(STORE, make_request(sealed)))
 
     def disconnect(self) -> None:
         """Disconnect the key store."""
@@ -102,24 +102,24 @@ class Hsm:
 
 
 @pytest.fixture
-def hsm(compiled: UnreliableHsm) -> Iterator[Hsm]:
+def hsm(pkcs11_library: UnreliableHsm) -> Iterator[Hsm]:
     """A connected key store."""
-    compiled.recover()
-    hsm = Hsm(compiled)
+    pkcs11_library.recover()
+    hsm = Hsm(pkcs11_library)
     hsm.connect()
     yield hsm
     hsm.close()
 
 
-def failure(ask: object, *arguments: object) -> KeyStoreFailure:
+def get_failure(ask: object, *arguments: object) -> KeyStoreFailure:
     """Return the failure of a request."""
     with pytest.raises(KeyStoreError) as caught:
         ask(*arguments)
     return KeyStoreFailure(caught.value.codes)
 
 
-LOST = {
-    "CKR_GENERAL_ERROR": NO_WORD_FOR_IT,
+LOST_SESSION_ERRORS = {
+    "CKR_GENERAL_ERROR": CKR_GENERAL_ERROR,
     "CKR_DEVICE_ERROR": 0x30,
     "CKR_DEVICE_REMOVED": 0x32,
     "CKR_KEY_HANDLE_INVALID": 0x60,
@@ -135,12 +135,12 @@ LOST = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("value", LOST.values(), ids=LOST)
+@pytest.mark.parametrize("value", LOST_SESSION_ERRORS.values(), ids=LOST_SESSION_ERRORS)
 def test_a_lost_session_is_replaced_transparently(hsm: Hsm, value: int) -> None:
     """Even while SoftHSM still has the old login."""
     hsm.faults.fail("C_EncryptInit", value)
     assert hsm.decrypt(hsm.encrypt()) == MESSAGE
-    assert hsm.faults.calls("C_Login") == 2
+    assert hsm.faults.count_calls("C_Login") == 2
 
 
 @pytest.mark.slow
@@ -149,13 +149,13 @@ def test_a_lost_session_is_replaced_transparently(hsm: Hsm, value: int) -> None:
 def test_an_unreachable_hsm_is_unavailable_until_it_returns(hsm: Hsm, function: str) -> None:
     """Clients can retry; nothing needs a restart or a new ConnectCustomKeyStore."""
     sealed = hsm.encrypt()
-    hsm.faults.fail(function, LOST["CKR_DEVICE_ERROR"], times=100)
-    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
+    hsm.faults.fail(function, LOST_SESSION_ERRORS["CKR_DEVICE_ERROR"], times=100)
+    assert get_failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     hsm.faults.recover()
     assert hsm.decrypt(sealed) == MESSAGE
 
 
-PASSING = {
+TRANSIENT_ERRORS = {
     "CKR_HOST_MEMORY": 0x02,
     "CKR_FUNCTION_FAILED": 0x06,
     "CKR_DEVICE_MEMORY": 0x31,
@@ -164,33 +164,33 @@ PASSING = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("value", PASSING.values(), ids=PASSING)
+@pytest.mark.parametrize("value", TRANSIENT_ERRORS.values(), ids=TRANSIENT_ERRORS)
 def test_a_busy_hsm_does_not_make_a_ciphertext_invalid(hsm: Hsm, value: int) -> None:
     """The next attempt succeeds, in the same session."""
     sealed = hsm.encrypt()
     hsm.faults.fail("C_Decrypt", value)
-    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
+    assert get_failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     assert hsm.decrypt(sealed) == MESSAGE
-    assert hsm.faults.calls("C_Login") == 1
+    assert hsm.faults.count_calls("C_Login") == 1
 
 
 @pytest.mark.slow
 def test_an_unspecific_hsm_error_does_not_make_a_ciphertext_invalid(hsm: Hsm) -> None:
     """SoftHSM returns the same value for a wrong tag. A forbidden operation has its own failure."""
     sealed = hsm.encrypt()
-    hsm.faults.fail("C_Decrypt", NO_WORD_FOR_IT, times=100)
-    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
+    hsm.faults.fail("C_Decrypt", CKR_GENERAL_ERROR, times=100)
+    assert get_failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     hsm.faults.recover()
     hsm.faults.fail("C_DecryptInit", 0x70, times=100)  # CKR_MECHANISM_INVALID
-    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_FAILED
+    assert get_failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_FAILED
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("value", [NO_WORD_FOR_IT, 0x40, 0x41], ids=["any", "ENCRYPTED_DATA_INVALID", "LEN_RANGE"])
+@pytest.mark.parametrize("value", [CKR_GENERAL_ERROR, 0x40, 0x41], ids=["any", "ENCRYPTED_DATA_INVALID", "LEN_RANGE"])
 def test_an_altered_ciphertext_is_invalid(hsm: Hsm, value: int) -> None:
     """Whichever return value the library uses for it, and without losing the session."""
     parts = KeyStoreEncryptionLayer.decode(hsm.encrypt())
-    if value != NO_WORD_FOR_IT:
+    if value != CKR_GENERAL_ERROR:
         hsm.faults.fail("C_Decrypt", value)
     for changed in (
         structs.replace(parts, ciphertext=bytes((parts.ciphertext[0] ^ 1,)) + parts.ciphertext[1:]).encode(),
@@ -200,10 +200,10 @@ def test_an_altered_ciphertext_is_invalid(hsm: Hsm, value: int) -> None:
         with pytest.raises(ServiceError) as caught:
             hsm.decrypt(changed)
         assert caught.value.code == "InvalidCiphertextException"
-    assert hsm.faults.calls("C_Login") == 1
+    assert hsm.faults.count_calls("C_Login") == 1
 
 
-REFUSED = {
+LOGIN_ERRORS = {
     "CKR_PIN_INCORRECT": (0xA0, KeyStoreFailure.WRONG_PASSWORD),
     "CKR_PIN_EXPIRED": (0xA3, KeyStoreFailure.WRONG_PASSWORD),
     "CKR_PIN_LOCKED": (0xA4, KeyStoreFailure.LOCKED_OUT),
@@ -212,13 +212,13 @@ REFUSED = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("value", "told"), REFUSED.values(), ids=REFUSED)
+@pytest.mark.parametrize(("value", "told"), LOGIN_ERRORS.values(), ids=LOGIN_ERRORS)
 def test_a_refused_password_is_not_retried(hsm: Hsm, value: int, told: KeyStoreFailure) -> None:
     """The HSM would lock the user out. Only ConnectCustomKeyStore tries again."""
-    hsm.faults.fail("C_Encrypt", LOST["CKR_DEVICE_ERROR"])
+    hsm.faults.fail("C_Encrypt", LOST_SESSION_ERRORS["CKR_DEVICE_ERROR"])
     hsm.faults.fail("C_Login", value)
-    assert [failure(hsm.encrypt) for _ in range(5)] == [told] * 5
-    assert hsm.faults.calls("C_Login") == 2
+    assert [get_failure(hsm.encrypt) for _ in range(5)] == [told] * 5
+    assert hsm.faults.count_calls("C_Login") == 2
     hsm.connect()
     assert hsm.encrypt()
 
@@ -226,23 +226,23 @@ def test_a_refused_password_is_not_retried(hsm: Hsm, value: int, told: KeyStoreF
 @pytest.mark.slow
 def test_key_stores_can_share_a_library(hsm: Hsm) -> None:
     """A lost session or a logout of one does not affect the other."""
-    hsm.connect(OTHER)
-    hsm.faults.fail("C_Encrypt", LOST["CKR_DEVICE_ERROR"])
+    hsm.connect(OTHER_STORE)
+    hsm.faults.fail("C_Encrypt", LOST_SESSION_ERRORS["CKR_DEVICE_ERROR"])
     assert hsm.encrypt()
-    assert hsm.encrypt(OTHER)
-    hsm.faults.fail("C_Logout", LOST["CKR_DEVICE_ERROR"])
+    assert hsm.encrypt(OTHER_STORE)
+    hsm.faults.fail("C_Logout", LOST_SESSION_ERRORS["CKR_DEVICE_ERROR"])
     hsm.disconnect()
-    assert hsm.encrypt(OTHER)
+    assert hsm.encrypt(OTHER_STORE)
     hsm.connect()
     assert hsm.encrypt()
 
 
 @pytest.mark.slow
-def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(compiled: UnreliableHsm) -> None:
+def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(pkcs11_library: UnreliableHsm) -> None:
     """Each ciphertext has the HSM's vector, and decrypts."""
-    compiled.recover()
-    compiled.emulate_cloudhsm()
-    hsm = Hsm(compiled, user="kmsuser", generates_ivs=True)
+    pkcs11_library.recover()
+    pkcs11_library.emulate_cloudhsm()
+    hsm = Hsm(pkcs11_library, user="kmsuser", generates_ivs=True)
     hsm.connect()
     sealed = [hsm.encrypt() for _ in range(2)]
     assert [hsm.decrypt(one) for one in sealed] == [MESSAGE] * 2
@@ -251,10 +251,10 @@ def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(compiled: Unreli
 
 
 @pytest.mark.slow
-def test_a_vector_of_zeros_is_refused(compiled: UnreliableHsm) -> None:
+def test_a_vector_of_zeros_is_refused(pkcs11_library: UnreliableHsm) -> None:
     """An HSM that is wrongly configured to generate vectors would reuse the same one."""
-    compiled.recover()
-    hsm = Hsm(compiled, generates_ivs=True)
+    pkcs11_library.recover()
+    hsm = Hsm(pkcs11_library, generates_ivs=True)
     hsm.connect()
-    assert failure(hsm.encrypt) is KeyStoreFailure.HSM_FAILED
+    assert get_failure(hsm.encrypt) is KeyStoreFailure.HSM_FAILED
     hsm.close()

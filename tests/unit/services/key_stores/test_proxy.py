@@ -36,7 +36,7 @@ STORE = KeyStore(
     access_key_id=ACCESS_KEY,
     secret_access_key=SECRET,
 )
-INNER = b"a ciphertext of a module"
+INNER_CIPHERTEXT = b"a ciphertext of a module"
 
 
 @pytest.fixture
@@ -47,26 +47,26 @@ def proxy(tmp_path: Path) -> Iterator[Proxy]:
         yield proxy
 
 
-def proxies(proxy: Proxy, timeout: float = 30.0) -> XksBackend:
+def make_proxy_client(proxy: Proxy, timeout: float = 30.0) -> XksBackend:
     """Return a client that trusts the proxy's certificate."""
     tls = ssl.create_default_context(cadata=proxy.certificate.read_text())
     addresses = {"localhost": ("127.0.0.1", proxy.port), "127.0.0.1": ("127.0.0.1", proxy.port)}
     return XksBackend(addresses, tls, timeout, SettableClock())
 
 
-def encrypted(client: XksBackend, store: KeyStore = STORE) -> bytes:
+def encrypt_at_proxy(client: XksBackend, store: KeyStore = STORE) -> bytes:
     """Return the outer layer from a proxy, and close the connection."""
 
     async def script() -> bytes:
         try:
-            return await client.encrypt(store, request("encrypt", INNER))
+            return await client.encrypt(store, make_request("encrypt", INNER_CIPHERTEXT))
         finally:
             await client.disconnect(store)
 
     return asyncio.run(script())
 
 
-def request(task: Any, content: bytes = b"") -> KeyStoreRequest:
+def make_request(task: Any, content: bytes = b"") -> KeyStoreRequest:
     """Return a request for the key."""
     return KeyStoreRequest(
         module=bytes(16),  # type: ignore[arg-type] # not used here
@@ -88,14 +88,14 @@ def test_a_proxy_decrypts_what_it_encrypted(proxy: Proxy) -> None:
     """Only for the same customer's key. Connections are reused, and replaced after the proxy has closed them."""
 
     async def script() -> None:
-        client = proxies(proxy)
-        assert await client.provision_key(STORE, request("place")) == "payments"
-        layer = await client.encrypt(STORE, request("encrypt", INNER))
-        assert await client.decrypt(STORE, request("decrypt", layer)) == INNER
+        client = make_proxy_client(proxy)
+        assert await client.provision_key(STORE, make_request("place")) == "payments"
+        layer = await client.encrypt(STORE, make_request("encrypt", INNER_CIPHERTEXT))
+        assert await client.decrypt(STORE, make_request("decrypt", layer)) == INNER_CIPHERTEXT
         (idle,) = client._idle["https://localhost"]  # noqa: SLF001 - the proxy's end of it is closed
         idle.sock.shutdown(socket.SHUT_RDWR)
-        assert await client.decrypt(STORE, request("decrypt", layer)) == INNER
-        other = structs.replace(request("decrypt", layer), resource="another key")
+        assert await client.decrypt(STORE, make_request("decrypt", layer)) == INNER_CIPHERTEXT
+        other = structs.replace(make_request("decrypt", layer), resource="another key")
         with pytest.raises(KeyStoreError) as caught:
             await client.decrypt(STORE, other)
         assert caught.value.codes is KeyStoreFailure.WRONG_CIPHERTEXT.value
@@ -116,14 +116,14 @@ def test_a_connection_that_was_closed_while_idle_fails_no_request(proxy: Proxy) 
         is_said.set()
 
     async def script() -> None:
-        client = proxies(proxy)
+        client = make_proxy_client(proxy)
         proxy.after_answer = part
-        await client.provision_key(STORE, request("place"))
+        await client.provision_key(STORE, make_request("place"))
         (idle,) = client._idle["https://localhost"]  # noqa: SLF001 - nothing else shows it
         assert idle.sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         is_read.set()
         assert is_said.wait(10)
-        assert await client.provision_key(STORE, request("place")) == "payments"
+        assert await client.provision_key(STORE, make_request("place")) == "payments"
         await client.disconnect(STORE)
 
     asyncio.run(script())
@@ -142,19 +142,19 @@ def test_a_vanished_host_costs_one_request(proxy: Proxy) -> None:
         return answer
 
     async def script() -> None:
-        client = proxies(proxy)
+        client = make_proxy_client(proxy)
         proxy.answering = meet
-        await asyncio.gather(*(client.provision_key(STORE, request("place")) for _ in range(2)))
+        await asyncio.gather(*(client.provision_key(STORE, make_request("place")) for _ in range(2)))
         idle = list(client._idle["https://localhost"])  # noqa: SLF001 - the connections whose other end vanishes
         for connection in idle:
             connection.sock.settimeout(0.01)
         proxy.answering = vanish
         with pytest.raises(KeyStoreError) as caught:
-            await client.provision_key(STORE, request("place"))
+            await client.provision_key(STORE, make_request("place"))
         assert caught.value.codes is KeyStoreFailure.LATE.value
         assert [connection.sock for connection in idle] == [None, None]
         is_over.set()
-        assert await client.provision_key(STORE, request("place")) == "payments"
+        assert await client.provision_key(STORE, make_request("place")) == "payments"
         await client.disconnect(STORE)
 
     asyncio.run(script())
@@ -171,14 +171,14 @@ def test_a_request_is_retried_once_on_a_new_connection(proxy: Proxy) -> None:
         lose(_)
 
     async def script() -> None:
-        client = proxies(proxy)
-        await client.provision_key(STORE, request("place"))
+        client = make_proxy_client(proxy)
+        await client.provision_key(STORE, make_request("place"))
         proxy.answering = lose_one
-        assert await client.provision_key(STORE, request("place")) == "payments"
+        assert await client.provision_key(STORE, make_request("place")) == "payments"
         assert len(proxy.asked) == 3
         proxy.answering = lose
         with pytest.raises(KeyStoreError) as caught:
-            await client.provision_key(STORE, request("place"))
+            await client.provision_key(STORE, make_request("place"))
         assert caught.value.codes is KeyStoreFailure.UNREACHABLE.value
         assert len(proxy.asked) == 5
         await client.disconnect(STORE)
@@ -186,7 +186,7 @@ def test_a_request_is_retried_once_on_a_new_connection(proxy: Proxy) -> None:
     asyncio.run(script())
 
 
-def _of(**changed: Any) -> Callable[[Proxy], None]:
+def _set_proxy_attributes(**changed: Any) -> Callable[[Proxy], None]:
     def change(proxy: Proxy) -> None:
         for name, value in changed.items():
             setattr(proxy, name, value)
@@ -194,33 +194,41 @@ def _of(**changed: Any) -> Callable[[Proxy], None]:
     return change
 
 
-def _with(**changed: str) -> Callable[[Proxy], None]:
+def _alter_response_parts(**changed: str) -> Callable[[Proxy], None]:
     """Make a proxy return altered parts with a matching integrity value."""
 
     def answer(one: dict[str, Any]) -> dict[str, Any]:
         told = one | changed
         parts = ("ciphertextMetadata", "initializationVector", "ciphertext", "authenticationTag")
-        digest = sha256(request("encrypt").resource.encode(), *(b64decode(told[part]) for part in parts))
+        digest = sha256(make_request("encrypt").resource.encode(), *(b64decode(told[part]) for part in parts))
         return told | {"ciphertextDataIntegrityValue": b64encode(digest).decode()}
 
-    return _of(answering=answer)
+    return _set_proxy_attributes(answering=answer)
 
 
 FAILURES: dict[str, tuple[Callable[[Proxy], None], dict[str, str], KeyStoreFailure]] = {
-    "a name that is not in its certificate": (_of(), {"endpoint": "https://127.0.0.1"}, KeyStoreFailure.NO_TLS),
-    "a host that is not configured": (_of(), {"endpoint": "https://metadata.internal"}, KeyStoreFailure.UNREACHABLE),
-    "another secret": (_of(secret="x"), {}, KeyStoreFailure.NOT_AUTHENTIC),
-    "an unknown key": (_of(keys={}), {}, KeyStoreFailure.NO_SUCH_KEY),
-    "a disabled key": (_of(disabled={"payments"}), {}, KeyStoreFailure.KEY_DISABLED),
-    "an unknown path": (_of(), {"path": "/kms/xks/v1"}, KeyStoreFailure.WRONG_PATH),
-    "too many requests": (_of(refusing="ThrottlingException"), {}, KeyStoreFailure.BUSY),
-    "an unknown error": (_of(refusing="SurpriseException"), {}, KeyStoreFailure.UNREADABLE),
-    "a list instead of an object": (_of(answering=lambda _: []), {}, KeyStoreFailure.UNREADABLE),
-    "a vector of another size": (_with(initializationVector="AAAA"), {}, KeyStoreFailure.UNREADABLE),
-    "a tag of another size": (_with(authenticationTag="AAAA"), {}, KeyStoreFailure.UNREADABLE),
-    "metadata that is too long": (_with(ciphertextMetadata="AAAA" * 7), {}, KeyStoreFailure.UNREADABLE),
+    "a name that is not in its certificate": (
+        _set_proxy_attributes(),
+        {"endpoint": "https://127.0.0.1"},
+        KeyStoreFailure.NO_TLS,
+    ),
+    "a host that is not configured": (
+        _set_proxy_attributes(),
+        {"endpoint": "https://metadata.internal"},
+        KeyStoreFailure.UNREACHABLE,
+    ),
+    "another secret": (_set_proxy_attributes(secret="x"), {}, KeyStoreFailure.NOT_AUTHENTIC),
+    "an unknown key": (_set_proxy_attributes(keys={}), {}, KeyStoreFailure.NO_SUCH_KEY),
+    "a disabled key": (_set_proxy_attributes(disabled={"payments"}), {}, KeyStoreFailure.KEY_DISABLED),
+    "an unknown path": (_set_proxy_attributes(), {"path": "/kms/xks/v1"}, KeyStoreFailure.WRONG_PATH),
+    "too many requests": (_set_proxy_attributes(refusing="ThrottlingException"), {}, KeyStoreFailure.BUSY),
+    "an unknown error": (_set_proxy_attributes(refusing="SurpriseException"), {}, KeyStoreFailure.UNREADABLE),
+    "a list instead of an object": (_set_proxy_attributes(answering=lambda _: []), {}, KeyStoreFailure.UNREADABLE),
+    "a vector of another size": (_alter_response_parts(initializationVector="AAAA"), {}, KeyStoreFailure.UNREADABLE),
+    "a tag of another size": (_alter_response_parts(authenticationTag="AAAA"), {}, KeyStoreFailure.UNREADABLE),
+    "metadata that is too long": (_alter_response_parts(ciphertextMetadata="AAAA" * 7), {}, KeyStoreFailure.UNREADABLE),
     "a bit flipped in transit": (
-        _of(answering=lambda one: one | {"authenticationTag": "A" * 22 + "=="}),
+        _set_proxy_attributes(answering=lambda one: one | {"authenticationTag": "A" * 22 + "=="}),
         {},
         KeyStoreFailure.UNREADABLE,
     ),
@@ -234,25 +242,25 @@ def test_each_failure_of_a_proxy_is_classified(
     """Whatever a proxy returns."""
     change(proxy)
     with pytest.raises(KeyStoreError) as caught:
-        encrypted(proxies(proxy), structs.replace(STORE, **place))
+        encrypt_at_proxy(make_proxy_client(proxy), structs.replace(STORE, **place))
     assert caught.value.codes is failure.value
 
 
-UNFIT: dict[str, tuple[dict[str, Any], KeyStoreFailure]] = {
+UNSUITABLE_KEYS: dict[str, tuple[dict[str, Any], KeyStoreFailure]] = {
     "one of another spec": ({"keySpec": "RSA_2048"}, KeyStoreFailure.KEY_UNSUITED),
     "one that only encrypts": ({"keyUsage": ["ENCRYPT"]}, KeyStoreFailure.KEY_UNSUITED),
     "one that is disabled": ({"keyStatus": "DISABLED"}, KeyStoreFailure.KEY_DISABLED),
 }
 
 
-@pytest.mark.parametrize(("told", "failure"), UNFIT.values(), ids=UNFIT)
+@pytest.mark.parametrize(("told", "failure"), UNSUITABLE_KEYS.values(), ids=UNSUITABLE_KEYS)
 def test_an_unsuitable_external_key_is_not_bound(proxy: Proxy, told: dict[str, Any], failure: KeyStoreFailure) -> None:
     """By the key metadata that the proxy returns."""
 
     async def script() -> None:
-        client = proxies(proxy)
+        client = make_proxy_client(proxy)
         try:
-            await client.provision_key(STORE, request("place"))
+            await client.provision_key(STORE, make_request("place"))
         finally:
             await client.disconnect(STORE)
 
@@ -268,7 +276,7 @@ def test_a_slow_proxy_times_out(tmp_path: Path) -> None:
         addresses = {"localhost": ("127.0.0.1", silent.getsockname()[1])}
         client = XksBackend(addresses, ssl.create_default_context(), 0.02, SettableClock())
         with pytest.raises(KeyStoreError) as caught:
-            encrypted(client)
+            encrypt_at_proxy(client)
     assert caught.value.codes is KeyStoreFailure.LATE.value
 
 
@@ -299,7 +307,7 @@ def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> 
         addresses = {"localhost": ("127.0.0.1", listener.getsockname()[1])}
         trusted = ssl.create_default_context(cadata=certificate.read_text())
         with pytest.raises(KeyStoreError) as caught:
-            encrypted(XksBackend(addresses, trusted, 30.0, SettableClock()))
+            encrypt_at_proxy(XksBackend(addresses, trusted, 30.0, SettableClock()))
         assert caught.value.codes is KeyStoreFailure.UNREADABLE.value
         server.join(10)
         assert not server.is_alive()
@@ -307,8 +315,8 @@ def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> 
 
 def test_the_outer_layer_has_the_parts_of_the_response(proxy: Proxy) -> None:
     """Including the metadata, which Decrypt sends back."""
-    parts = KeyStoreEncryptionLayer.decode(encrypted(proxies(proxy)))
-    assert (len(parts.vector), len(parts.tag), len(parts.ciphertext)) == (12, 16, len(INNER))
+    parts = KeyStoreEncryptionLayer.decode(encrypt_at_proxy(make_proxy_client(proxy)))
+    assert (len(parts.vector), len(parts.tag), len(parts.ciphertext)) == (12, 16, len(INNER_CIPHERTEXT))
     assert parts.metadata == b"version=1"
 
 
@@ -317,9 +325,9 @@ def test_missing_ciphertext_metadata_is_omitted_from_decrypt(proxy: Proxy) -> No
     proxy.about = b""
 
     async def script() -> None:
-        client = proxies(proxy)
-        layer = await client.encrypt(STORE, request("encrypt", INNER))
-        assert await client.decrypt(STORE, request("decrypt", layer)) == INNER
+        client = make_proxy_client(proxy)
+        layer = await client.encrypt(STORE, make_request("encrypt", INNER_CIPHERTEXT))
+        assert await client.decrypt(STORE, make_request("decrypt", layer)) == INNER_CIPHERTEXT
         await client.disconnect(STORE)
 
     asyncio.run(script())

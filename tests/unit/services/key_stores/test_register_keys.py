@@ -17,12 +17,12 @@ from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.sharing import open_shared_registry, update_local_registry_from_database
 from keystead.transport.clients.registry_keys_client import RegistryEncryptionKeyFetcher
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 
 
-def store(name):
+def make_key_store(name):
     """Return a key store with a password."""
     return KeyStore(
         id=f"cks-{name}",
@@ -44,20 +44,20 @@ class Service:
         self.versed = versed
         self.disk = MemoryDisk(SEEDED_RANDOMNESS)
 
-    async def keys(self):
+    async def fetch_keys(self):
         """Return the keys from the authentication service."""
         given = await self.client.fetch_keys() if self.versed else ()
         return [Secret.from_buffer(bytearray(one.secret)) for one in given]
 
     async def start(self):
         """Return the register that it works with once it has the lease."""
-        register = await open_shared_registry(self.disk, self.database, self.keys, SEEDED_RANDOMNESS)
-        await self.look(register)
+        register = await open_shared_registry(self.disk, self.database, self.fetch_keys, SEEDED_RANDOMNESS)
+        await self.poll_keys(register)
         return register
 
-    async def look(self, register):
+    async def poll_keys(self, register):
         """Follow the keys."""
-        register.update_encryption_keys(await self.keys())
+        register.update_encryption_keys(await self.fetch_keys())
         await register.publish_changes_to_other_hosts()
 
 
@@ -72,12 +72,12 @@ class Hosts:
         self.first.start().follow()
         asyncio.run(self.second.join("a"))
 
-    def service(self, host, **options):
+    def make_service(self, host, **options):
         """Return the key store service of a host."""
         return Service(host, self.shared, **options)
 
 
-def names(register):
+def list_store_names(register):
     """Return the names of the key stores in a register."""
     return {one.name for one in register.stores.values()}
 
@@ -87,32 +87,32 @@ def test_another_host_opens_the_key_stores():
     hosts = Hosts()
 
     async def scenario():
-        register = await hosts.service(hosts.first).start()
-        register.put(store("payments"))
+        register = await hosts.make_service(hosts.first).start()
+        register.put(make_key_store("payments"))
         await register.publish_changes_to_other_hosts()
         before = hosts.shared.row
         with pytest.raises(OperatorError, match="cannot load the list of custom key stores"):
-            await hosts.service(hosts.second, versed=False).start()
+            await hosts.make_service(hosts.second, versed=False).start()
         assert hosts.shared.row == before
-        assert names(await hosts.service(hosts.second).start()) == {"payments"}
+        assert list_store_names(await hosts.make_service(hosts.second).start()) == {"payments"}
 
     asyncio.run(scenario())
 
 
-def test_key_stores_that_hosts_share_are_not_replaced_by_those_of_one():
+def test_shared_key_stores_are_not_replaced_by_a_hosts_local_ones():
     """Although it has changed its own more often, before it shared them."""
     hosts = Hosts()
 
     async def scenario():
-        own = hosts.service(hosts.second)
+        own = hosts.make_service(hosts.second)
         register = KeyStoreRegistry(own.disk, SEEDED_RANDOMNESS)
         for name in ("one", "two", "three"):
-            register.update_encryption_keys(await own.keys())
-            register.put(store(name))
-        first = await hosts.service(hosts.first).start()
-        first.put(store("payments"))
+            register.update_encryption_keys(await own.fetch_keys())
+            register.put(make_key_store(name))
+        first = await hosts.make_service(hosts.first).start()
+        first.put(make_key_store("payments"))
         await first.publish_changes_to_other_hosts()
-        assert names(await own.start()) == {"payments"}
+        assert list_store_names(await own.start()) == {"payments"}
 
     asyncio.run(scenario())
 
@@ -122,60 +122,60 @@ def test_key_stores_of_version_0_2_get_a_key_that_all_hosts_have():
     hosts = Hosts()
 
     async def scenario():
-        service = hosts.service(hosts.first, versed=False)
+        service = hosts.make_service(hosts.first, versed=False)
         register = await service.start()
-        register.put(store("payments"))
+        register.put(make_key_store("payments"))
         await register.publish_changes_to_other_hosts()
-        other = hosts.service(hosts.second)
+        other = hosts.make_service(hosts.second)
         with pytest.raises(OperatorError):
             await other.start()
         service.versed = True
-        await service.look(register)
-        assert names(await other.start()) == {"payments"}
+        await service.poll_keys(register)
+        assert list_store_names(await other.start()) == {"payments"}
 
     asyncio.run(scenario())
 
 
-def test_a_host_that_left_opens_nothing_new():
+def test_a_removed_host_cannot_open_newer_registries():
     """Its departure replaces the keys. What it has, and older backups, still open."""
     hosts = Hosts()
 
     async def scenario():
-        service, other = hosts.service(hosts.first), hosts.service(hosts.second)
+        service, other = hosts.make_service(hosts.first), hosts.make_service(hosts.second)
         register = await service.start()
-        register.put(store("payments"))
+        register.put(make_key_store("payments"))
         await register.publish_changes_to_other_hosts()
         await other.start()
         backup = deepcopy(service.disk)
         hosts.second.domain = Domain(hosts.first.person, hosts.second.person)  # it follows no further
         hosts.domain.set_operators(hosts.first.person)
         assert hosts.first.follow()
-        await service.look(register)
-        register.put(store("salaries"))
+        await service.poll_keys(register)
+        register.put(make_key_store("salaries"))
         await register.publish_changes_to_other_hosts()
         with pytest.raises(SealError):
             await update_local_registry_from_database(
-                KeyStoreRegistry(other.disk, SEEDED_RANDOMNESS).file, hosts.shared, other.keys
+                KeyStoreRegistry(other.disk, SEEDED_RANDOMNESS).file, hosts.shared, other.fetch_keys
             )
         for disk in (other.disk, backup):
-            assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
-        assert names(KeyStoreRegistry(service.disk, SEEDED_RANDOMNESS)) == {"payments", "salaries"}
+            assert list_store_names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
+        assert list_store_names(KeyStoreRegistry(service.disk, SEEDED_RANDOMNESS)) == {"payments", "salaries"}
 
     asyncio.run(scenario())
 
 
-def test_a_service_that_was_away_for_several_keys_comes_back():
+def test_a_service_that_missed_several_key_replacements_catches_up():
     """The register of users has all former ones."""
     hosts = Hosts()
 
     async def scenario():
-        register = await hosts.service(hosts.first).start()
-        register.put(store("payments"))
+        register = await hosts.make_service(hosts.first).start()
+        register.put(make_key_store("payments"))
         await register.publish_changes_to_other_hosts()
         for now in range(3):
             hosts.first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS + now)
-        replacement = hosts.service(hosts.first)  # the disk is lost
-        assert names(await replacement.start()) == {"payments"}
+        replacement = hosts.make_service(hosts.first)  # the disk is lost
+        assert list_store_names(await replacement.start()) == {"payments"}
 
     asyncio.run(scenario())
 
@@ -185,13 +185,13 @@ def test_no_host_goes_back_to_a_former_key():
     hosts = Hosts()
 
     async def scenario():
-        service = hosts.service(hosts.first)
-        former = await service.keys()
+        service = hosts.make_service(hosts.first)
+        former = await service.fetch_keys()
         register = await service.start()
-        register.put(store("payments"))
+        register.put(make_key_store("payments"))
         hosts.first.credentials.replace_keys([SealingKeyPurpose.KEY_STORES], DEFAULT_TIME_MS)
-        await service.look(register)
-        (newest, *_) = await service.keys()
+        await service.poll_keys(register)
+        (newest, *_) = await service.fetch_keys()
         for _ in range(30):
             register.update_encryption_keys(former)
             assert register.file.is_sealed_under(newest)
@@ -206,21 +206,21 @@ def test_what_a_stranger_writes_to_the_database_can_be_removed():
     hosts, false = Hosts(), Hosts()
 
     async def scenario():
-        service = hosts.service(hosts.first)
+        service = hosts.make_service(hosts.first)
         register = await service.start()
-        register.put(store("payments"))
+        register.put(make_key_store("payments"))
         await register.publish_changes_to_other_hosts()
-        of_stranger = await false.service(false.first).start()
+        of_stranger = await false.make_service(false.first).start()
         for name in ("one", "two", "three"):
-            of_stranger.put(store(name))
+            of_stranger.put(make_key_store(name))
             await of_stranger.publish_changes_to_other_hosts()
         hosts.shared.row = false.shared.row
-        for one in (service, hosts.service(hosts.second)):
+        for one in (service, hosts.make_service(hosts.second)):
             with pytest.raises(OperatorError):
                 await one.start()
         hosts.shared.row = None
-        assert names(await service.start()) == {"payments"}
-        assert names(await hosts.service(hosts.second).start()) == {"payments"}
+        assert list_store_names(await service.start()) == {"payments"}
+        assert list_store_names(await hosts.make_service(hosts.second).start()) == {"payments"}
 
     asyncio.run(scenario())
 
@@ -257,15 +257,15 @@ def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
         register = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
         if is_keyed:
             register.update_encryption_keys(keys[1:])
-        register.put(store("payments"))
+        register.put(make_key_store("payments"))
         disk.left = steps
         with pytest.raises(KeyboardInterrupt):
             register.update_encryption_keys(keys)
         disk.left = 1_000
         again = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
-        assert names(again) == {"payments"}
+        assert list_store_names(again) == {"payments"}
         again.update_encryption_keys(keys)
-        assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
+        assert list_store_names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
         assert again.file.is_sealed_under(keys[0])
         assert sum(disk.read(f"key-stores.{end}") is not None for end in ("key", "key-2")) == 1
 
@@ -279,9 +279,9 @@ def test_nobody_else_gets_the_keys():
         with pytest.raises(PeerUnavailable):
             asyncio.run(client.fetch_keys())
 
-    is_refused(person("stranger").key)
+    is_refused(make_person("stranger").key)
     is_refused(hosts.second.key_stores)
-    assert asyncio.run(hosts.service(hosts.first).keys())
+    assert asyncio.run(hosts.make_service(hosts.first).fetch_keys())
 
     def relayed(to, message):
         if to == "back":
@@ -299,8 +299,8 @@ def test_a_key_that_a_stranger_gives_is_refused():
     """He could read the key stores in the database then."""
     hosts = Hosts()
     false = Host("a", Domain(), Database(), hosts.wire)
-    false.person = person("stranger", Permission.VOUCH)
+    false.person = make_person("stranger", Permission.VOUCH)
     false.identity = type(false.identity)(operator=false.person.operator.id, key=false.person.key)
     false.start()
     with pytest.raises(KeysteadError, match="not from an authentication service"):
-        asyncio.run(hosts.service(hosts.first).keys())
+        asyncio.run(hosts.make_service(hosts.first).fetch_keys())

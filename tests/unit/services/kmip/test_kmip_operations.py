@@ -28,14 +28,14 @@ from keystead.services.kmip import operations
 from keystead.services.kmip.object_store import KmipCaller
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient
-from tests.kmip_messages import attribute, cipher_parameters, identify, operation
+from tests.kmip_messages import make_attribute, make_batch_item, make_cipher_parameters, make_unique_identifier
 from tests.simulators.kmip_objects import CALLER, START_SECONDS, MemoryKmipService
 
-KEY = identify("0")
+KEY = make_unique_identifier("0")
 BLOCK = ttlv.build_byte_string_item(Tag.DATA, bytes(16))
 IV = ttlv.build_byte_string_item(Tag.IV_COUNTER_NONCE, bytes(16))
-CBC, ECB, GCM = map(cipher_parameters, CipherMode)
-RSA_PUBLIC = KeyBlock(ObjectType.PUBLIC_KEY, KeyFormat.X_509, Algorithm.RSA, 256)
+CBC, ECB, GCM = map(make_cipher_parameters, CipherMode)
+RSA_PUBLIC_KEY_BLOCK = KeyBlock(ObjectType.PUBLIC_KEY, KeyFormat.X_509, Algorithm.RSA, 256)
 EC_PUBLIC_KEY = (
     ec.derive_private_key(1, ec.SECP256R1())
     .public_key()
@@ -54,11 +54,11 @@ class MemoryClient(KmipClient):
 def client():
     """Return a client that has the pre-active key "0", named "first"."""
     client = MemoryClient()
-    client.store(kmip.create(attribute("Name", "first")))
+    client.store(kmip.make_create_item(make_attribute("Name", "first")))
     return client
 
 
-def on_error(option):
+def make_error_continuation_option(option):
     return [ttlv.build_enumeration_item(Tag.BATCH_ERROR_CONTINUATION_OPTION, option)]
 
 
@@ -67,78 +67,102 @@ def get_state(client, identifier="0"):
 
 
 INVALID_OPERATIONS = {
-    "ReKey": (operation(4, KEY), Reason.OPERATION_NOT_SUPPORTED),
-    "Triple DES": (kmip.create(algorithm=2, bits=168), Reason.FEATURE_NOT_SUPPORTED),
-    "AES-512": (kmip.create(bits=512), Reason.INVALID_FIELD),
-    "RSA-1024": (kmip.create_key_pair(bits=1024), Reason.INVALID_FIELD),
-    "unequal halves": (kmip.create_key_pair(attribute("Cryptographic Length", 4096)), Reason.INVALID_FIELD),
-    "a link in a pair": (kmip.create_key_pair(attribute("Link", ())), Reason.INVALID_FIELD),
-    "no algorithm": (kmip.register(KeyBlock(ObjectType.SYMMETRIC_KEY, KeyFormat.RAW), b"a"), Reason.MISSING_DATA),
-    "a taken name": (kmip.create(attribute("Name", "first")), Reason.INVALID_FIELD),
-    "a server's attribute": (kmip.create(attribute("State", State.ACTIVE)), Reason.INVALID_FIELD),
-    "two lengths": (kmip.create(attribute("Cryptographic Length", 128)), Reason.ILLEGAL_OPERATION),
-    "usage limits": (kmip.create(attribute("Usage Limits", "")), Reason.FEATURE_NOT_SUPPORTED),
-    "too many attributes": (kmip.create(attribute("x-a", "a" * 16_384)), Reason.INVALID_FIELD),
-    "a template": (kmip.create(ttlv.build_structure_item(0x420053)), Reason.FEATURE_NOT_SUPPORTED),
+    "ReKey": (make_batch_item(4, KEY), Reason.OPERATION_NOT_SUPPORTED),
+    "Triple DES": (kmip.make_create_item(algorithm=2, bits=168), Reason.FEATURE_NOT_SUPPORTED),
+    "AES-512": (kmip.make_create_item(bits=512), Reason.INVALID_FIELD),
+    "RSA-1024": (kmip.make_create_key_pair_item(bits=1024), Reason.INVALID_FIELD),
+    "unequal halves": (
+        kmip.make_create_key_pair_item(make_attribute("Cryptographic Length", 4096)),
+        Reason.INVALID_FIELD,
+    ),
+    "a link in a pair": (kmip.make_create_key_pair_item(make_attribute("Link", ())), Reason.INVALID_FIELD),
+    "no algorithm": (
+        kmip.make_register_item(KeyBlock(ObjectType.SYMMETRIC_KEY, KeyFormat.RAW), b"a"),
+        Reason.MISSING_DATA,
+    ),
+    "a taken name": (kmip.make_create_item(make_attribute("Name", "first")), Reason.INVALID_FIELD),
+    "a server's attribute": (kmip.make_create_item(make_attribute("State", State.ACTIVE)), Reason.INVALID_FIELD),
+    "two lengths": (kmip.make_create_item(make_attribute("Cryptographic Length", 128)), Reason.ILLEGAL_OPERATION),
+    "usage limits": (kmip.make_create_item(make_attribute("Usage Limits", "")), Reason.FEATURE_NOT_SUPPORTED),
+    "too many attributes": (kmip.make_create_item(make_attribute("x-a", "a" * 16_384)), Reason.INVALID_FIELD),
+    "a template": (kmip.make_create_item(ttlv.build_structure_item(0x420053)), Reason.FEATURE_NOT_SUPPORTED),
     "a certificate": (
-        operation(Operation.REGISTER, ttlv.build_enumeration_item(Tag.OBJECT_TYPE, 1)),
+        make_batch_item(Operation.REGISTER, ttlv.build_enumeration_item(Tag.OBJECT_TYPE, 1)),
         Reason.FEATURE_NOT_SUPPORTED,
     ),
-    "an empty value": (kmip.register(kmip.PASSWORD, b""), Reason.INVALID_FIELD),
-    "a long value": (kmip.register(kmip.PASSWORD, bytes(creation.MAX_KEY_MATERIAL_BYTES + 1)), Reason.INVALID_FIELD),
-    "a wrong length": (kmip.register(kmip.AES_256, bytes(16)), Reason.INVALID_FIELD),
-    "not DER": (kmip.register(RSA_PUBLIC, b"key"), Reason.INVALID_FIELD),
-    "not RSA": (kmip.register(RSA_PUBLIC, EC_PUBLIC_KEY), Reason.INVALID_FIELD),
-    "a missing object": (operation(Operation.GET, identify("9")), Reason.ITEM_NOT_FOUND),
-    "no placeholder": (operation(Operation.DESTROY), Reason.ITEM_NOT_FOUND),
-    "a wrapped Get": (operation(Operation.GET, KEY, ttlv.build_structure_item(0x420047)), Reason.FEATURE_NOT_SUPPORTED),
+    "an empty value": (kmip.make_register_item(kmip.PASSWORD, b""), Reason.INVALID_FIELD),
+    "a long value": (
+        kmip.make_register_item(kmip.PASSWORD, bytes(creation.MAX_KEY_MATERIAL_BYTES + 1)),
+        Reason.INVALID_FIELD,
+    ),
+    "a wrong length": (kmip.make_register_item(kmip.AES_256, bytes(16)), Reason.INVALID_FIELD),
+    "not DER": (kmip.make_register_item(RSA_PUBLIC_KEY_BLOCK, b"key"), Reason.INVALID_FIELD),
+    "not RSA": (kmip.make_register_item(RSA_PUBLIC_KEY_BLOCK, EC_PUBLIC_KEY), Reason.INVALID_FIELD),
+    "a missing object": (make_batch_item(Operation.GET, make_unique_identifier("9")), Reason.ITEM_NOT_FOUND),
+    "no placeholder": (make_batch_item(Operation.DESTROY), Reason.ITEM_NOT_FOUND),
+    "a wrapped Get": (
+        make_batch_item(Operation.GET, KEY, ttlv.build_structure_item(0x420047)),
+        Reason.FEATURE_NOT_SUPPORTED,
+    ),
     "another format": (
-        operation(Operation.GET, KEY, ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, 7)),
+        make_batch_item(Operation.GET, KEY, ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, 7)),
         Reason.KEY_FORMAT_TYPE_NOT_SUPPORTED,
     ),
     "a number as ID": (
-        operation(Operation.GET, ttlv.build_integer_item(Tag.UNIQUE_IDENTIFIER, 0)),
+        make_batch_item(Operation.GET, ttlv.build_integer_item(Tag.UNIQUE_IDENTIFIER, 0)),
         Reason.INVALID_FIELD,
     ),
     "a negative offset": (
-        operation(Operation.LOCATE, ttlv.build_integer_item(Tag.OFFSET_ITEMS, -1)),
+        make_batch_item(Operation.LOCATE, ttlv.build_integer_item(Tag.OFFSET_ITEMS, -1)),
         Reason.INVALID_FIELD,
     ),
-    "a search by digest": (operation(Operation.LOCATE, attribute("Digest", ())), Reason.FEATURE_NOT_SUPPORTED),
-    "many filters": (operation(Operation.LOCATE, *[attribute("x-a", "")] * 33), Reason.INVALID_FIELD),
-    "a new state": (operation(Operation.MODIFY_ATTRIBUTE, KEY, attribute("State", 2)), Reason.PERMISSION_DENIED),
-    "a new mask": (
-        operation(Operation.ADD_ATTRIBUTE, KEY, attribute("Cryptographic Usage Mask", 4)),
+    "a search by digest": (
+        make_batch_item(Operation.LOCATE, make_attribute("Digest", ())),
+        Reason.FEATURE_NOT_SUPPORTED,
+    ),
+    "many filters": (make_batch_item(Operation.LOCATE, *[make_attribute("x-a", "")] * 33), Reason.INVALID_FIELD),
+    "a new state": (
+        make_batch_item(Operation.MODIFY_ATTRIBUTE, KEY, make_attribute("State", 2)),
         Reason.PERMISSION_DENIED,
     ),
-    "modifying nothing": (operation(Operation.MODIFY_ATTRIBUTE, KEY, attribute("x-a", "")), Reason.INVALID_FIELD),
+    "a new mask": (
+        make_batch_item(Operation.ADD_ATTRIBUTE, KEY, make_attribute("Cryptographic Usage Mask", 4)),
+        Reason.PERMISSION_DENIED,
+    ),
+    "modifying nothing": (
+        make_batch_item(Operation.MODIFY_ATTRIBUTE, KEY, make_attribute("x-a", "")),
+        Reason.INVALID_FIELD,
+    ),
     "deleting nothing": (
-        operation(Operation.DELETE_ATTRIBUTE, KEY, *kmip.name_attributes("x-a")),
+        make_batch_item(Operation.DELETE_ATTRIBUTE, KEY, *kmip.make_attribute_names("x-a")),
         Reason.ITEM_NOT_FOUND,
     ),
     "deleting the length": (
-        operation(Operation.DELETE_ATTRIBUTE, KEY, *kmip.name_attributes("Cryptographic Length")),
+        make_batch_item(Operation.DELETE_ATTRIBUTE, KEY, *kmip.make_attribute_names("Cryptographic Length")),
         Reason.PERMISSION_DENIED,
     ),
-    "an unknown reason": (kmip.revoke("0", code=9), Reason.INVALID_FIELD),
-    "no mode": (operation(Operation.ENCRYPT, KEY, BLOCK), Reason.MISSING_DATA),
-    "CTR": (operation(Operation.ENCRYPT, KEY, cipher_parameters(6), BLOCK, IV), Reason.FEATURE_NOT_SUPPORTED),
-    "no IV": (operation(Operation.ENCRYPT, KEY, CBC, BLOCK), Reason.INVALID_MESSAGE),
-    "an IV for ECB": (operation(Operation.ENCRYPT, KEY, ECB, BLOCK, IV), Reason.INVALID_FIELD),
+    "an unknown reason": (kmip.make_revoke_item("0", code=9), Reason.INVALID_FIELD),
+    "no mode": (make_batch_item(Operation.ENCRYPT, KEY, BLOCK), Reason.MISSING_DATA),
+    "CTR": (
+        make_batch_item(Operation.ENCRYPT, KEY, make_cipher_parameters(6), BLOCK, IV),
+        Reason.FEATURE_NOT_SUPPORTED,
+    ),
+    "no IV": (make_batch_item(Operation.ENCRYPT, KEY, CBC, BLOCK), Reason.INVALID_MESSAGE),
+    "an IV for ECB": (make_batch_item(Operation.ENCRYPT, KEY, ECB, BLOCK, IV), Reason.INVALID_FIELD),
     "half a block": (
-        operation(Operation.ENCRYPT, KEY, ECB, ttlv.build_byte_string_item(Tag.DATA, b"a")),
+        make_batch_item(Operation.ENCRYPT, KEY, ECB, ttlv.build_byte_string_item(Tag.DATA, b"a")),
         Reason.CRYPTOGRAPHIC_FAILURE,
     ),
     "additional data for CBC": (
-        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_byte_string_item(0x4200FE, b"a")),
+        make_batch_item(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_byte_string_item(0x4200FE, b"a")),
         Reason.INVALID_FIELD,
     ),
     "a stream": (
-        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_boolean_item(0x4200D7, value=True)),
+        make_batch_item(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_boolean_item(0x4200D7, value=True)),
         Reason.FEATURE_NOT_SUPPORTED,
     ),
     "bad padding": (
-        operation(Operation.DECRYPT, KEY, cipher_parameters(CipherMode.ECB, Padding.PKCS5), BLOCK),
+        make_batch_item(Operation.DECRYPT, KEY, make_cipher_parameters(CipherMode.ECB, Padding.PKCS5), BLOCK),
         Reason.CRYPTOGRAPHIC_FAILURE,
     ),
 }
@@ -147,23 +171,23 @@ INVALID_OPERATIONS = {
 @pytest.mark.parametrize(("item", "reason"), INVALID_OPERATIONS.values(), ids=INVALID_OPERATIONS)
 def test_an_invalid_operation_gets_its_reason_and_changes_nothing(client, item, reason):
     before = dict(client.service.store.objects)
-    assert client.fail(item) == reason
+    assert client.call_for_result_reason(item) == reason
     assert client.service.store.objects == before
 
 
 @pytest.mark.parametrize(
     ("data", "version", "problem"),
     [
-        (kmip.encode_request(kmip.create())[:-8], V1_0, "truncated"),
-        (kmip.encode_request(kmip.create(), version=Version(2, 0)), V1_0, "KMIP 2.0 is not supported"),
+        (kmip.encode_request(kmip.make_create_item())[:-8], V1_0, "truncated"),
+        (kmip.encode_request(kmip.make_create_item(), version=Version(2, 0)), V1_0, "KMIP 2.0 is not supported"),
         (kmip.encode_request(), V1_4, "1 to 64 items"),
-        (kmip.encode_request(*[kmip.create()] * (messages.MAX_BATCH_ITEMS + 1)), V1_4, "1 to 64 items"),
+        (kmip.encode_request(*[kmip.make_create_item()] * (messages.MAX_BATCH_ITEMS + 1)), V1_4, "1 to 64 items"),
         (
-            kmip.encode_request(kmip.create(), ttlv.build_structure_item(Tag.BATCH_ITEM), version=V1_2),
+            kmip.encode_request(kmip.make_create_item(), ttlv.build_structure_item(Tag.BATCH_ITEM), version=V1_2),
             V1_2,
             "must contain",
         ),
-        (kmip.encode_request(kmip.create(), ttlv.build_integer_item(0x540000, 0)), V1_4, "Batch Count is 2"),
+        (kmip.encode_request(kmip.make_create_item(), ttlv.build_integer_item(0x540000, 0)), V1_4, "Batch Count is 2"),
     ],
     ids=["truncated", "version 2", "empty", "long", "no operation", "wrong count"],
 )
@@ -178,19 +202,31 @@ def test_nothing_of_an_invalid_message_is_executed(client, data, version, proble
     ("header", "reasons"),
     [
         ((), [None, Reason.ITEM_NOT_FOUND]),
-        (on_error(BatchOption.CONTINUE), [None, Reason.ITEM_NOT_FOUND, None]),
-        (on_error(BatchOption.UNDO), [Reason.FEATURE_NOT_SUPPORTED]),
+        (make_error_continuation_option(BatchOption.CONTINUE), [None, Reason.ITEM_NOT_FOUND, None]),
+        (make_error_continuation_option(BatchOption.UNDO), [Reason.FEATURE_NOT_SUPPORTED]),
     ],
 )
 def test_the_client_chooses_whether_a_batch_continues(client, header, reasons):
-    results = client.send(kmip.create(), operation(Operation.GET, identify("9")), kmip.create(), header=header)
+    results = client.send(
+        kmip.make_create_item(),
+        make_batch_item(Operation.GET, make_unique_identifier("9")),
+        kmip.make_create_item(),
+        header=header,
+    )
     assert [result.reason for result in results] == reasons
     assert len(client.locate()) == 1 + reasons.count(None)
 
 
-@pytest.mark.parametrize("failing", [kmip.create(bits=1), operation(Operation.LOCATE)], ids=["Create", "Locate"])
+@pytest.mark.parametrize(
+    "failing", [kmip.make_create_item(bits=1), make_batch_item(Operation.LOCATE)], ids=["Create", "Locate"]
+)
 def test_an_item_never_falls_back_to_an_older_placeholder(client, failing):
-    results = client.send(kmip.create(), failing, operation(Operation.DESTROY), header=on_error(BatchOption.CONTINUE))
+    results = client.send(
+        kmip.make_create_item(),
+        failing,
+        make_batch_item(Operation.DESTROY),
+        header=make_error_continuation_option(BatchOption.CONTINUE),
+    )
     assert results[-1].reason == Reason.ITEM_NOT_FOUND
 
 
@@ -199,18 +235,23 @@ def test_only_a_critical_extension_is_rejected(client, is_critical, reason):
     extension = ttlv.build_structure_item(
         Tag.MESSAGE_EXTENSION, ttlv.build_boolean_item(Tag.CRITICALITY_INDICATOR, value=is_critical)
     )
-    assert client.fail(ttlv.build_structure_item(Tag.BATCH_ITEM, *kmip.create().fields, extension)) == reason
+    assert (
+        client.call_for_result_reason(
+            ttlv.build_structure_item(Tag.BATCH_ITEM, *kmip.make_create_item().fields, extension)
+        )
+        == reason
+    )
 
 
 def test_the_maximum_response_size_is_exact_but_never_hides_a_change(client):
-    get = operation(Operation.GET, KEY)
+    get = make_batch_item(Operation.GET, KEY)
     size = len(client.exchange(kmip.encode_request(get)))
-    assert client.fail(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size)]) is None
+    assert client.call_for_result_reason(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size)]) is None
     assert (
-        client.fail(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size - 1)])
+        client.call_for_result_reason(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size - 1)])
         == Reason.RESPONSE_TOO_LARGE
     )
-    assert client.store(kmip.create(), header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 1)]) == "1"
+    assert client.store(kmip.make_create_item(), header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 1)]) == "1"
 
 
 @pytest.mark.parametrize(
@@ -220,63 +261,77 @@ def test_the_maximum_response_size_is_exact_but_never_hides_a_change(client):
 def test_a_response_has_only_the_attributes_of_its_version(client, name, version, older):
     assert name in client.get_attributes("0", name, version=version)
     assert name not in client.get_attributes("0", name, version=older)
-    assert kmip.name_attributes(name)[0] not in client.apply(Operation.GET_ATTRIBUTE_LIST, "0", version=older).fields
+    assert (
+        kmip.make_attribute_names(name)[0] not in client.apply(Operation.GET_ATTRIBUTE_LIST, "0", version=older).fields
+    )
 
 
 def test_states_follow_operations_and_never_go_back(client):
     client.apply(Operation.ACTIVATE, "0")
     client.service.seconds -= 5  # as on a host with a slower clock
     assert get_state(client) == State.ACTIVE
-    assert client.fail(operation(Operation.DESTROY, KEY)) == Reason.PERMISSION_DENIED
+    assert client.call_for_result_reason(make_batch_item(Operation.DESTROY, KEY)) == Reason.PERMISSION_DENIED
     for code, state in [(6, State.DEACTIVATED), (2, State.COMPROMISED), (6, State.COMPROMISED)]:
-        client.call(kmip.revoke("0", code=code))
+        client.call(kmip.make_revoke_item("0", code=code))
         assert get_state(client) == state
-        assert client.fail(operation(Operation.ACTIVATE, KEY)) == Reason.PERMISSION_DENIED
+        assert client.call_for_result_reason(make_batch_item(Operation.ACTIVATE, KEY)) == Reason.PERMISSION_DENIED
     assert client.get("0")
     client.apply(Operation.DESTROY, "0")
 
 
 def test_states_and_encryption_follow_the_dates(client):
-    dates = attribute("Activation Date", START_SECONDS + 1), attribute("Deactivation Date", START_SECONDS + 2)
-    key = client.store(kmip.create(*dates))
+    dates = make_attribute("Activation Date", START_SECONDS + 1), make_attribute("Deactivation Date", START_SECONDS + 2)
+    key = client.store(kmip.make_create_item(*dates))
     for state, reason in [
         (State.PRE_ACTIVE, Reason.PERMISSION_DENIED),
         (State.ACTIVE, None),
         (State.DEACTIVATED, Reason.PERMISSION_DENIED),
     ]:
         assert get_state(client, key) == state
-        assert client.fail(operation(Operation.ENCRYPT, identify(key), ECB, BLOCK)) == reason
+        assert (
+            client.call_for_result_reason(make_batch_item(Operation.ENCRYPT, make_unique_identifier(key), ECB, BLOCK))
+            == reason
+        )
         client.service.seconds += 1
     client.apply(Operation.DECRYPT, key, ECB, BLOCK)
-    later = attribute("Deactivation Date", START_SECONDS + 99)
-    assert client.fail(operation(Operation.MODIFY_ATTRIBUTE, identify(key), later)) == Reason.PERMISSION_DENIED
+    later = make_attribute("Deactivation Date", START_SECONDS + 99)
+    assert (
+        client.call_for_result_reason(make_batch_item(Operation.MODIFY_ATTRIBUTE, make_unique_identifier(key), later))
+        == Reason.PERMISSION_DENIED
+    )
 
 
 @pytest.mark.parametrize(
     ("restriction", "denied", "allowed"),
     [
-        (attribute("Cryptographic Usage Mask", 4), Operation.DECRYPT, Operation.ENCRYPT),
-        (attribute("Cryptographic Usage Mask", 8), Operation.ENCRYPT, Operation.DECRYPT),
-        (attribute("Protect Stop Date", 1), Operation.ENCRYPT, Operation.DECRYPT),
-        (attribute("Process Start Date", START_SECONDS + 1), Operation.DECRYPT, Operation.ENCRYPT),
+        (make_attribute("Cryptographic Usage Mask", 4), Operation.DECRYPT, Operation.ENCRYPT),
+        (make_attribute("Cryptographic Usage Mask", 8), Operation.ENCRYPT, Operation.DECRYPT),
+        (make_attribute("Protect Stop Date", 1), Operation.ENCRYPT, Operation.DECRYPT),
+        (make_attribute("Process Start Date", START_SECONDS + 1), Operation.DECRYPT, Operation.ENCRYPT),
     ],
 )
 def test_attributes_restrict_the_use_of_a_key(client, restriction, denied, allowed):
-    key = client.store(kmip.create(restriction))
-    assert client.fail(operation(denied, identify(key), ECB, BLOCK)) == Reason.PERMISSION_DENIED
+    key = client.store(kmip.make_create_item(restriction))
+    assert (
+        client.call_for_result_reason(make_batch_item(denied, make_unique_identifier(key), ECB, BLOCK))
+        == Reason.PERMISSION_DENIED
+    )
     client.apply(allowed, key, ECB, BLOCK)
 
 
 @pytest.mark.parametrize(
     ("flag", "reason"),
-    [(attribute("Sensitive", 1), Reason.SENSITIVE), (attribute("Extractable", 0), Reason.NOT_EXTRACTABLE)],
+    [(make_attribute("Sensitive", 1), Reason.SENSITIVE), (make_attribute("Extractable", 0), Reason.NOT_EXTRACTABLE)],
 )
 def test_a_key_that_must_not_leave_is_not_returned_in_any_version(client, flag, reason):
-    key = identify(client.store(kmip.create(flag)))
-    assert client.fail(operation(Operation.GET, key)) == reason
-    assert client.fail(operation(Operation.GET, key), version=V1_0) == Reason.PERMISSION_DENIED
-    assert client.fail(operation(Operation.MODIFY_ATTRIBUTE, key, flag)) == Reason.PERMISSION_DENIED
-    client.call(operation(Operation.ENCRYPT, key, ECB, BLOCK))
+    key = make_unique_identifier(client.store(kmip.make_create_item(flag)))
+    assert client.call_for_result_reason(make_batch_item(Operation.GET, key)) == reason
+    assert client.call_for_result_reason(make_batch_item(Operation.GET, key), version=V1_0) == Reason.PERMISSION_DENIED
+    assert (
+        client.call_for_result_reason(make_batch_item(Operation.MODIFY_ATTRIBUTE, key, flag))
+        == Reason.PERMISSION_DENIED
+    )
+    client.call(make_batch_item(Operation.ENCRYPT, key, ECB, BLOCK))
 
 
 def test_gcm_accepts_only_a_valid_tag_of_at_least_12_bytes(client):
@@ -285,23 +340,30 @@ def test_gcm_accepts_only_a_valid_tag_of_at_least_12_bytes(client):
 
     def decrypt(sent):
         sent_tag = ttlv.build_byte_string_item(Tag.AUTHENTICATED_ENCRYPTION_TAG, sent)
-        return operation(Operation.DECRYPT, KEY, GCM, encrypted.require(Tag.DATA), IV, sent_tag)
+        return make_batch_item(Operation.DECRYPT, KEY, GCM, encrypted.require(Tag.DATA), IV, sent_tag)
 
     assert client.call(decrypt(tag[:12])).require(Tag.DATA) == BLOCK
-    assert {client.fail(decrypt(sent)) for sent in (tag[:11], b"", bytes(16))} == {Reason.CRYPTOGRAPHIC_FAILURE}
-    assert client.fail(decrypt(tag), version=V1_3) == Reason.FEATURE_NOT_SUPPORTED
+    assert {client.call_for_result_reason(decrypt(sent)) for sent in (tag[:11], b"", bytes(16))} == {
+        Reason.CRYPTOGRAPHIC_FAILURE
+    }
+    assert client.call_for_result_reason(decrypt(tag), version=V1_3) == Reason.FEATURE_NOT_SUPPORTED
 
 
 def test_everything_that_encrypt_accepts_fits_into_a_request_to_decrypt(client):
-    parameters = cipher_parameters(CipherMode.CBC, Padding.PKCS5, ttlv.build_boolean_item(Tag.RANDOM_IV, value=True))
+    parameters = make_cipher_parameters(
+        CipherMode.CBC, Padding.PKCS5, ttlv.build_boolean_item(Tag.RANDOM_IV, value=True)
+    )
     largest = ttlv.build_byte_string_item(Tag.DATA, bytes(encryption.MAX_PLAINTEXT_BYTES))
-    decrypt = operation(
+    decrypt = make_batch_item(
         Operation.DECRYPT, parameters, *client.apply(Operation.ENCRYPT, "0", parameters, largest).fields
     )
     assert len(kmip.encode_request(decrypt)) < messages.MAX_REQUEST_BYTES
     assert client.call(decrypt).require(Tag.DATA) == largest
     additional = ttlv.build_byte_string_item(Tag.AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA, b"a")
-    assert client.fail(operation(Operation.ENCRYPT, KEY, GCM, largest, IV, additional)) == Reason.INVALID_FIELD
+    assert (
+        client.call_for_result_reason(make_batch_item(Operation.ENCRYPT, KEY, GCM, largest, IV, additional))
+        == Reason.INVALID_FIELD
+    )
 
 
 def test_a_client_with_many_requests_for_key_pairs_does_not_keep_another_waiting(client, monkeypatch):
@@ -309,7 +371,7 @@ def test_a_client_with_many_requests_for_key_pairs_does_not_keep_another_waiting
     other, finished = KmipCaller(b"o" * 32, ""), []
 
     async def create_pair(caller):
-        await client.service.application.respond(caller, kmip.encode_request(kmip.create_key_pair()))
+        await client.service.application.respond(caller, kmip.encode_request(kmip.make_create_key_pair_item()))
         finished.append(caller)
 
     async def create_pairs():
@@ -334,7 +396,7 @@ def test_locate_does_not_compare_each_field_of_a_structure_with_each(client, mon
         fields = [ttlv.build_text_item(0x540001, kind(number)) for number in range(100)]
         return Attribute("x-a", ttlv.build_structure_item(Tag.ATTRIBUTE_VALUE, *fields))
 
-    key = client.store(kmip.create(build_attribute(str).to_item()))
+    key = client.store(kmip.make_create_item(build_attribute(str).to_item()))
     monkeypatch.setattr(
         operations.LocateQuery,
         "from_payload",
@@ -345,37 +407,40 @@ def test_locate_does_not_compare_each_field_of_a_structure_with_each(client, mon
 
 
 def test_locate_lets_other_requests_run_between_objects(client):
-    client.store(kmip.create())
-    responding = client.service.application.respond(CALLER, kmip.encode_request(operation(Operation.LOCATE)))
+    client.store(kmip.make_create_item())
+    responding = client.service.application.respond(CALLER, kmip.encode_request(make_batch_item(Operation.LOCATE)))
     assert len(list(responding.__await__())) == 2
 
 
 def test_instances_of_an_attribute_keep_their_index(client):
     for index, value in enumerate("abc"):
-        added = client.apply(Operation.ADD_ATTRIBUTE, "0", attribute("x-a", value))
-        assert added.require(Tag.ATTRIBUTE) == attribute("x-a", value, index)
+        added = client.apply(Operation.ADD_ATTRIBUTE, "0", make_attribute("x-a", value))
+        assert added.require(Tag.ATTRIBUTE) == make_attribute("x-a", value, index)
     client.apply(
-        Operation.DELETE_ATTRIBUTE, "0", *kmip.name_attributes("x-a"), ttlv.build_integer_item(Tag.ATTRIBUTE_INDEX, 1)
+        Operation.DELETE_ATTRIBUTE,
+        "0",
+        *kmip.make_attribute_names("x-a"),
+        ttlv.build_integer_item(Tag.ATTRIBUTE_INDEX, 1),
     )
-    client.apply(Operation.MODIFY_ATTRIBUTE, "0", attribute("x-a", "d", 2))
-    listed = client.apply(Operation.GET_ATTRIBUTES, "0", *kmip.name_attributes("x-a"))
-    assert listed.find_all(Tag.ATTRIBUTE) == [attribute("x-a", "a"), attribute("x-a", "d", 2)]
+    client.apply(Operation.MODIFY_ATTRIBUTE, "0", make_attribute("x-a", "d", 2))
+    listed = client.apply(Operation.GET_ATTRIBUTES, "0", *kmip.make_attribute_names("x-a"))
+    assert listed.find_all(Tag.ATTRIBUTE) == [make_attribute("x-a", "a"), make_attribute("x-a", "d", 2)]
 
 
 def test_locate_needs_every_filter_to_match(client):
-    group, mask = attribute("Object Group", "g"), "Cryptographic Usage Mask"
-    key = client.store(kmip.create(group, attribute(mask, 12), attribute("Activation Date", 5)))
-    secret = client.store(kmip.register(kmip.PASSWORD, b"a", group))
+    group, mask = make_attribute("Object Group", "g"), "Cryptographic Usage Mask"
+    key = client.store(kmip.make_create_item(group, make_attribute(mask, 12), make_attribute("Activation Date", 5)))
+    secret = client.store(kmip.make_register_item(kmip.PASSWORD, b"a", group))
     assert client.locate(group) == [key, secret]
-    assert client.locate(group, attribute("Object Type", ObjectType.SECRET_DATA)) == [secret]
-    assert client.locate(attribute("State", State.ACTIVE), attribute(mask, 4)) == [key]
-    assert client.locate(attribute("Activation Date", 1), attribute("Activation Date", 9)) == [key]
-    assert client.locate(attribute("Unique Identifier", key)) == [key]
+    assert client.locate(group, make_attribute("Object Type", ObjectType.SECRET_DATA)) == [secret]
+    assert client.locate(make_attribute("State", State.ACTIVE), make_attribute(mask, 4)) == [key]
+    assert client.locate(make_attribute("Activation Date", 1), make_attribute("Activation Date", 9)) == [key]
+    assert client.locate(make_attribute("Unique Identifier", key)) == [key]
     for filters in (
-        [attribute(mask, 5)],
-        [attribute("Activation Date", 1)],
-        [attribute("Name", "first"), group],
-        [attribute("Unique Identifier", "9")],
+        [make_attribute(mask, 5)],
+        [make_attribute("Activation Date", 1)],
+        [make_attribute("Name", "first"), group],
+        [make_attribute("Unique Identifier", "9")],
         [ttlv.build_integer_item(Tag.STORAGE_STATUS_MASK, 2)],
     ):
         assert client.locate(*filters) == []
@@ -383,22 +448,22 @@ def test_locate_needs_every_filter_to_match(client):
 
 def test_locate_fails_rather_than_return_part_of_a_list(client, monkeypatch):
     monkeypatch.setattr(operations, "MAX_LOCATED_OBJECTS", 1)
-    client.store(kmip.create())
-    assert client.fail(operation(Operation.LOCATE)) == Reason.RESPONSE_TOO_LARGE
+    client.store(kmip.make_create_item())
+    assert client.call_for_result_reason(make_batch_item(Operation.LOCATE)) == Reason.RESPONSE_TOO_LARGE
     assert client.locate(ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, 1)) == ["0"]
 
 
 def test_the_names_that_pykmip_gives_to_unnamed_objects_may_repeat(client):
-    name = attribute("Name", "Secret Data")
-    created = [client.store(kmip.register(kmip.PASSWORD, b"a", name)) for _ in range(2)]
+    name = make_attribute("Name", "Secret Data")
+    created = [client.store(kmip.make_register_item(kmip.PASSWORD, b"a", name)) for _ in range(2)]
     assert client.locate(name) == created
 
 
 def test_an_unreadable_description_fails_only_its_own_object(client):
-    other, objects = client.store(kmip.create()), client.service.store.objects
+    other, objects = client.store(kmip.make_create_item()), client.service.store.objects
     objects["0"] = structs.replace(objects["0"], attributes=b"\2")
     assert client.locate() == [other]
-    assert client.fail(operation(Operation.GET, KEY)) == Reason.GENERAL_FAILURE
+    assert client.call_for_result_reason(make_batch_item(Operation.GET, KEY)) == Reason.GENERAL_FAILURE
     assert client.service.failures == [("KmipGet", "FormatError")]
 
 
@@ -407,12 +472,12 @@ def test_a_change_that_loses_a_race_is_applied_to_the_winner(client):
 
     async def lose_race(*_):
         store.update = update
-        client.apply(Operation.ADD_ATTRIBUTE, "0", attribute("x-winner", "a"))
+        client.apply(Operation.ADD_ATTRIBUTE, "0", make_attribute("x-winner", "a"))
         raise ServiceError("ConflictException")
 
     store.update = lose_race
     responding = client.service.application.respond(
-        None, kmip.encode_request(operation(Operation.ADD_ATTRIBUTE, KEY, attribute("x-loser", "b")))
+        None, kmip.encode_request(make_batch_item(Operation.ADD_ATTRIBUTE, KEY, make_attribute("x-loser", "b")))
     )
     for _ in responding.__await__():
         pass
@@ -421,7 +486,7 @@ def test_a_change_that_loses_a_race_is_applied_to_the_winner(client):
 
 def test_the_stored_description_has_a_fixed_format():
     stored = MemoryClient()
-    stored.store(kmip.register(kmip.PASSWORD, b"secret", attribute("x-a", "b")))
+    stored.store(kmip.make_register_item(kmip.PASSWORD, b"secret", make_attribute("x-a", "b")))
     assert stored.service.store.objects["0"].attributes == bytes.fromhex(
         "01 540001 01 00000068"
         "420085 01 00000038  420086 05 00000004 00000001 00000000"

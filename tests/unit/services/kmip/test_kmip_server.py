@@ -28,7 +28,7 @@ from tests.acceptance.kmip_client import TIMEOUT_SECONDS, KmipClient, create_tls
 from tests.certificates import create_localhost_certificate
 from tests.simulators.kmip_objects import MemoryKmipService
 
-QUERY = kmip.operation(Operation.QUERY)
+QUERY = kmip.make_batch_item(Operation.QUERY)
 
 
 class Credential(NamedTuple):
@@ -82,7 +82,7 @@ class Listener:
 
 
 @contextmanager
-def listening(directory, **limits):
+def run_listener(directory, **limits):
     listener = Listener(directory, ConnectionLimits(**limits))
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         loop = runner.get_loop()
@@ -97,14 +97,14 @@ def listening(directory, **limits):
 
 @pytest.fixture
 def listener(tmp_path):
-    with listening(tmp_path) as started:
+    with run_listener(tmp_path) as started:
         yield started
 
 
 def is_served(files, **options):
     try:
         with KmipClient(files, **options) as client:
-            return client.fail(QUERY) is None
+            return client.call_for_result_reason(QUERY) is None
     except TimeoutError:
         raise
     except OSError:
@@ -199,7 +199,7 @@ def test_connecting_and_closing_is_not_reported(listener):
     with KmipClient(files):
         pass
     assert is_served(files)
-    assert listener.rejections.empty()
+    assert listener.rejections.reset_database()
 
 
 @pytest.mark.parametrize(
@@ -220,7 +220,7 @@ def test_messages_may_be_split_pipelined_and_invalid(listener):
 
 
 def test_connections_are_limited_for_each_certificate_and_in_total(tmp_path):
-    with listening(tmp_path, max_connections=2, max_connections_per_certificate=1) as listener, ExitStack() as stack:
+    with run_listener(tmp_path, max_connections=2, max_connections_per_certificate=1) as listener, ExitStack() as stack:
         for problem in ("its limit of connections", "has 2 connections"):
             files = listener.add_client()
             stack.enter_context(KmipClient(files)).call(QUERY)
@@ -232,7 +232,7 @@ def test_connections_are_limited_for_each_certificate_and_in_total(tmp_path):
     ("limit", "sent"), [("idle_timeout_seconds", b""), ("transfer_timeout_seconds", kmip.encode_request(QUERY)[:9])]
 )
 def test_a_silent_client_is_disconnected(tmp_path, limit, sent):
-    with listening(tmp_path, **{limit: 0.01}) as listener, KmipClient(listener.add_client()) as client:
+    with run_listener(tmp_path, **{limit: 0.01}) as listener, KmipClient(listener.add_client()) as client:
         client.socket.sendall(sent)
         wait_until_closed(client.socket)
 
@@ -241,7 +241,7 @@ def test_a_silent_client_is_disconnected(tmp_path, limit, sent):
     "limits", [{"handshake_timeout_seconds": 0.01}, {"max_handshakes": 1, "handshake_timeout_seconds": 999}]
 )
 def test_an_unfinished_handshake_is_disconnected(tmp_path, limits):
-    with listening(tmp_path, **limits) as listener:
+    with run_listener(tmp_path, **limits) as listener:
         connect = partial(socket.create_connection, ("127.0.0.1", listener.port), TIMEOUT_SECONDS)
         with connect() as silent, connect():
             wait_until_closed(silent)

@@ -48,7 +48,7 @@ from keystead.services.kmip.object_store import (
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd, ModuleDomain
-from tests.simulators.operations import OTHER_ACCOUNT, refused
+from tests.simulators.operations import OTHER_ACCOUNT, expect_service_error
 
 NAS, CEPH, ADMIN, FOREIGN_NAS = (KmipCaller(bytes([number]) * 32, "192.0.2.7") for number in range(4))
 ALLOW_ALL = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]})
@@ -68,7 +68,7 @@ def build_user_claims(
     }
 
 
-def new_object(*names: str, **members: Any) -> NewKmipObject:
+def make_secret_object(*names: str, **members: Any) -> NewKmipObject:
     """Return a secret to register."""
     return NewKmipObject(**{"attributes": b"attributes", "names": list(names), "value": SECRET} | members)
 
@@ -77,7 +77,7 @@ class Installation:
     """One module, a repository, and the request stages. It stands in for the authentication service itself."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(1).with_key()
+        self.domain = ModuleDomain(1).install_domain_key()
         operator = replace(self.domain.operators["front-end"], permissions=(Permission.KMIP,))
         self.domain.change(AddOperator(operator))
         self.front_end = FrontEnd(self.domain)
@@ -108,7 +108,7 @@ class Installation:
 
     def prove(self, action: str, body: bytes, body_digest: bytes = b"", **changed: Any) -> AuthenticatedRequest:
         """Return a proof, by default for the root user."""
-        claims = self.front_end.claims(action, body, **changed)
+        claims = self.front_end.make_claims(action, body, **changed)
         claims = replace(claims, body=body_digest or claims.body)
         voucher = self.front_end.voucher.operator_key_token
         return AuthenticatedRequest(self.front_end.prover.prove(claims, b""), voucher, claims.account, REGION)
@@ -121,7 +121,7 @@ class Installation:
 
     def announce(self, heads: Sequence[bytes]) -> None:
         """Tell the module of written records."""
-        self.front_end.show(*heads)
+        self.front_end.announce_written_metadata(*heads)
 
     async def apply(self, change: KeyTransaction, *, revokes_access: bool = False) -> None:
         """Write a change, and then lose the confirmation if a test says so."""
@@ -142,7 +142,7 @@ class Installation:
 
     async def create(self, caller: KmipCaller = NAS, *names: str) -> KeyId:
         """Register a secret."""
-        (created,) = await self.store.create(caller, [new_object(*names)])
+        (created,) = await self.store.create(caller, [make_secret_object(*names)])
         return KeyId(created.key_id)
 
     async def list_ids(self, caller: KmipCaller = NAS) -> list[str]:
@@ -169,12 +169,12 @@ def site() -> Installation:
     return installation
 
 
-def in_event_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+def run_in_event_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     """Run a test that is a coroutine."""
     return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_a_registered_value_comes_back_and_is_stored_encrypted(site: Installation) -> None:
     """Only Get returns it, and Get counts as a use of the key."""
     key_id = await site.create(NAS, "volume-1")
@@ -189,27 +189,27 @@ async def test_a_registered_value_comes_back_and_is_stored_encrypted(site: Insta
     assert (await site.call("ListAliases"))["Aliases"] == []
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_the_largest_object_fits(site: Installation) -> None:
     """With the longest names, in characters that take six bytes in JSON."""
     names = [f"{number}".ljust(kmip.MAX_NAME_CHARACTERS, "\0") for number in range(kmip.MAX_NAMES_PER_OBJECT)]
-    large = new_object(*names, value=b"v" * kmip.MAX_VALUE_BYTES, attributes=b"a" * kmip.MAX_ATTRIBUTES_BYTES)
+    large = make_secret_object(*names, value=b"v" * kmip.MAX_VALUE_BYTES, attributes=b"a" * kmip.MAX_ATTRIBUTES_BYTES)
     first, _ = await site.store.create(NAS, [large, replace(large, names=[])])
     stored = await site.store.get(NAS, first.key_id)
     assert (stored.value, stored.attributes) == (large.value, large.attributes)
     assert [await site.find_id(name) for name in names] == [first.key_id] * len(names)
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_a_pair_is_created_whole_or_not_at_all(site: Installation) -> None:
     """The halves name each other, and generated values differ."""
-    half = new_object(value=None, random_bytes=32)
+    half = make_secret_object(value=None, random_bytes=32)
     first, second = await site.store.create(NAS, [half, replace(half, names=["taken"])])
     assert (first.linked_key_id, second.linked_key_id) == (second.key_id, first.key_id)
     values = {(await site.store.get(NAS, created.key_id)).value for created in (first, second)}
     assert [len(value or b"") for value in values] == [32, 32]
-    with refused("AlreadyExistsException"):
-        await site.store.create(NAS, [new_object("free"), new_object("taken")])
+    with expect_service_error("AlreadyExistsException"):
+        await site.store.create(NAS, [make_secret_object("free"), make_secret_object("taken")])
     assert await site.repository.count_keys() == 2
     assert await site.find_id("free") is None
 
@@ -218,37 +218,37 @@ async def test_a_pair_is_created_whole_or_not_at_all(site: Installation) -> None
     "objects",
     [
         [],
-        [new_object()] * 3,
-        [new_object(value=None)],
-        [new_object(value=b"")],
-        [new_object(random_bytes=16)],
-        [new_object(value=bytes(kmip.MAX_VALUE_BYTES + 1))],
-        [new_object(attributes=bytes(kmip.MAX_ATTRIBUTES_BYTES + 1))],
-        [new_object("")],
-        [new_object("a", "a")],
-        [new_object("a"), new_object("a")],
-        [new_object(*"abcde")],
+        [make_secret_object()] * 3,
+        [make_secret_object(value=None)],
+        [make_secret_object(value=b"")],
+        [make_secret_object(random_bytes=16)],
+        [make_secret_object(value=bytes(kmip.MAX_VALUE_BYTES + 1))],
+        [make_secret_object(attributes=bytes(kmip.MAX_ATTRIBUTES_BYTES + 1))],
+        [make_secret_object("")],
+        [make_secret_object("a", "a")],
+        [make_secret_object("a"), make_secret_object("a")],
+        [make_secret_object(*"abcde")],
     ],
     ids=range(11),
 )
-@in_event_loop
+@run_in_event_loop
 async def test_invalid_objects_change_nothing(site: Installation, objects: list[NewKmipObject]) -> None:
     """Each is a ValidationException."""
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         await site.store.create(NAS, objects)
     assert await site.repository.count_keys() == 0
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_names_are_unique_for_each_client_and_follow_updates(site: Installation) -> None:
     """An update changes neither the value nor anything at all if it fails."""
     first, second = await site.create(NAS, "a"), await site.create(NAS, "b")
     of_ceph = await site.create(CEPH, "a")
     assert [await site.find_id("a"), await site.find_id("a", CEPH), await site.find_id("A")] == [first, of_ceph, None]
-    with refused("AlreadyExistsException"):
+    with expect_service_error("AlreadyExistsException"):
         await site.store.update(NAS, second, 1, b"lost", ["a"])
     assert (await site.store.update(NAS, first, 1, b"renamed", ["c"])).revision == 2
-    with refused("ConflictException"):
+    with expect_service_error("ConflictException"):
         await site.store.update(NAS, first, 1, b"stale", ["c"])
     assert [await site.find_id(name) for name in "abc"] == [None, second, first]
     assert (await site.store.get(NAS, second)).attributes == b"attributes"
@@ -257,17 +257,17 @@ async def test_names_are_unique_for_each_client_and_follow_updates(site: Install
     assert '"c"' in (await site.call("DescribeKey", KeyId=first))["KeyMetadata"]["Description"]
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_destroy_frees_the_names_and_can_be_undone(site: Installation) -> None:
     """The deletion cannot be cancelled while another object has the name."""
     key_id = await site.create(NAS, "a")
     await site.store.destroy(NAS, key_id)
     for call in (site.store.get, site.store.describe, site.store.destroy):
-        with refused("NotFoundException"):
+        with expect_service_error("NotFoundException"):
             await call(NAS, key_id)
     assert await site.list_ids() == []
     successor = await site.create(NAS, "a")
-    with refused("AlreadyExistsException"):
+    with expect_service_error("AlreadyExistsException"):
         await site.call("CancelKeyDeletion", KeyId=key_id)
     await site.call("ScheduleKeyDeletion", KeyId=successor)
     await site.call("CancelKeyDeletion", KeyId=key_id)
@@ -276,28 +276,28 @@ async def test_destroy_frees_the_names_and_can_be_undone(site: Installation) -> 
     assert (await site.store.get(NAS, key_id)).value == SECRET
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_the_keys_controls_apply_to_its_object(site: Installation) -> None:
     """DisableKey, the key policy and ShredKey."""
     key_id = await site.create(NAS, "a")
     await site.call("DisableKey", KeyId=key_id)
-    with refused("DisabledException"):
+    with expect_service_error("DisabledException"):
         await site.store.get(NAS, key_id)
     assert await site.find_id("a") == key_id
     await site.call("EnableKey", KeyId=key_id)
     policy = json.loads(SHREDDABLE_POLICY)
     policy["Statement"].append({"Effect": "Deny", "Principal": "*", "Action": "kms:Decrypt", "Resource": "*"})
     await site.call("PutKeyPolicy", KeyId=key_id, Policy=json.dumps(policy))
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         await site.store.get(NAS, key_id)
     await site.call("Keystead.ShredKey", KeyId=key_id)
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         await site.store.describe(NAS, key_id)
     await site.create(NAS, "a")
 
 
 @pytest.mark.parametrize("ending", ["rule", "destroy"])
-@in_event_loop
+@run_in_event_loop
 async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, ending: str) -> None:
     """The coordinator supplies only the metadata."""
     key_id = await site.create(NAS, "a")
@@ -314,7 +314,7 @@ async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, endin
         assert await site.repository.resolve_alias(ACCOUNT, REGION, entry) is None
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_a_list_has_the_clients_own_objects_in_pages(site: Installation) -> None:
     """Oldest first. A client that needs one more page than the last full one gets it."""
     await site.create(CEPH)
@@ -326,7 +326,7 @@ async def test_a_list_has_the_clients_own_objects_in_pages(site: Installation) -
     assert await site.list_ids() == created
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_the_kmip_service_reaches_no_ordinary_key_and_no_other_clients_object(site: Installation) -> None:
     """Even for a client whose policy allows everything, and with forged index entries that point to those keys."""
     ordinary = KeyId((await site.call("CreateKey"))["KeyMetadata"]["KeyId"])
@@ -342,26 +342,26 @@ async def test_the_kmip_service_reaches_no_ordinary_key_and_no_other_clients_obj
         before = await site.read_record(key_id)
         for caller in (ADMIN, FOREIGN_NAS):
             for call in (site.store.get, site.store.describe, site.store.destroy):
-                with refused("NotFoundException", "The object does not exist."):
+                with expect_service_error("NotFoundException", "The object does not exist."):
                     await call(caller, key_id)
-            with refused("NotFoundException"):
+            with expect_service_error("NotFoundException"):
                 await site.store.update(caller, key_id, 1, b"x", [])
-        with refused("AccessDeniedException"):
+        with expect_service_error("AccessDeniedException"):
             await site.call(
                 kmip.GET_KMIP_OBJECT_OPERATION,
                 site.users[FOREIGN_NAS.fingerprint],
                 KeyId=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}",
             )
-        with refused("KMSInternalException"):
+        with expect_service_error("KMSInternalException"):
             await site.store.find(ADMIN, key_id)
         assert await site.read_record(key_id) == before
     assert await site.list_ids(ADMIN) == []
     admin = site.users[ADMIN.fingerprint]
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         await site.call(kmip.DESCRIBE_KMIP_OBJECT_OPERATION, admin, Owner="nas", Name="a")
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         await site.call(kmip.LIST_KMIP_OBJECTS_OPERATION, admin, Owner="nas")
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         await site.call(
             kmip.CREATE_KMIP_OBJECTS_OPERATION, admin, Owner="nas", Objects=[{"Attributes": "eA==", "RandomBytes": 1}]
         )
@@ -371,7 +371,7 @@ def test_a_certificate_allows_no_other_operation(site: Installation) -> None:
     """The module refuses them itself, and refuses the root user and roles."""
     admin = site.users[ADMIN.fingerprint]
     for action in OPERATIONS.keys() - KMIP_OPERATIONS:
-        outcome = site.front_end.single(action, b"{}", **admin)
+        outcome = site.front_end.submit_one(action, b"{}", **admin)
         assert (outcome.code, outcome.message) == (
             "AccessDeniedException",
             "A TLS client certificate must belong to an IAM user, and can be used only for KMIP operations.",
@@ -379,18 +379,18 @@ def test_a_certificate_allows_no_other_operation(site: Installation) -> None:
     role = replace(admin["attached"], role=f"arn:aws:iam::{ACCOUNT}:role/admin")
     for claims in ({"context": admin["context"]}, admin | {"attached": role}):
         assert (
-            site.front_end.single(kmip.LIST_KMIP_OBJECTS_OPERATION, b'{"Owner":"a"}', **claims).code
+            site.front_end.submit_one(kmip.LIST_KMIP_OBJECTS_OPERATION, b'{"Owner":"a"}', **claims).code
             == "AccessDeniedException"
         )
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_an_access_key_reaches_no_value(site: Installation) -> None:
     """Not even the owner's. The key serves nothing else, and does not rotate."""
     key_id = await site.create(ADMIN)
     signed = site.users[ADMIN.fingerprint] | {"context": {}}
     for action in KMIP_OPERATIONS - {kmip.CREATE_KMIP_OBJECTS_OPERATION}:
-        with refused("AccessDeniedException", f"Only the KMIP service can call {action}."):
+        with expect_service_error("AccessDeniedException", f"Only the KMIP service can call {action}."):
             await site.call(
                 action,
                 signed,
@@ -410,36 +410,36 @@ async def test_an_access_key_reaches_no_value(site: Installation) -> None:
         "GenerateDataKeyPair": {"KeyId": key_id, "KeyPairSpec": "ECC_NIST_P256"},
     }
     for action, members in uses.items():
-        with refused("InvalidKeyUsageException"):
+        with expect_service_error("InvalidKeyUsageException"):
             await site.call(action, **members)
     batch = await site.call("Keystead.EncryptBatch", KeyId=key_id, Items=[{"Plaintext": "eA=="}])
     assert "InvalidKeyUsageException" in json.dumps(batch)
     for action in ("RotateKeyOnDemand", "EnableKeyRotation"):
-        with refused("UnsupportedOperationException"):
+        with expect_service_error("UnsupportedOperationException"):
             await site.call(action, KeyId=key_id)
     assert (await site.call("GetKeyRotationStatus", KeyId=key_id))["KeyRotationEnabled"] is False
     assert (await site.call("ListKeyRotations", KeyId=key_id))["Rotations"] == []
     await site.call("CreateAlias", AliasName="alias/named", TargetKeyId=key_id)
-    with refused("UnsupportedOperationException"):
+    with expect_service_error("UnsupportedOperationException"):
         await site.call("Keystead.CreateKey", KeyId="named", KeyMaterialId="second")
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_an_administrator_creates_a_key_for_a_client_without_learning_it(site: Installation) -> None:
     """This needs a permission that ``kms:*`` does not include."""
     generated = [{"Attributes": "eA==", "RandomBytes": 32, "Names": ["bucket-key"]}]
     only_kms = build_user_claims("ops", policy=ALLOW_ALL.replace('"Action": "*"', '"Action": "kms:*"')) | {
         "context": {}
     }
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, only_kms, Owner="ceph", Objects=generated)
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, only_kms, Objects=generated)
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         await site.call(
             kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="ceph", Objects=[{"Attributes": "eA==", "Value": "eA=="}]
         )
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="ceph/object", Objects=generated)
     (created,) = (await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="Ceph", Objects=generated))["Objects"]
     assert "Value" not in created
@@ -448,35 +448,40 @@ async def test_an_administrator_creates_a_key_for_a_client_without_learning_it(s
 
 
 @pytest.mark.parametrize("kind", [KMIP_VALUE_ATTACHMENT, KMIP_ATTRIBUTES_ATTACHMENT])
-@in_event_loop
+@run_in_event_loop
 async def test_a_substituted_attachment_is_refused(site: Installation, kind: str) -> None:
     """The metadata names both by their digests."""
     key_id = await site.create()
-    (other,) = await site.store.create(NAS, [new_object(attributes=b"other")])
+    (other,) = await site.store.create(NAS, [make_secret_object(attributes=b"other")])
     record, donor = await site.read_record(key_id), await site.read_record(KeyId(other.key_id))
     forged = replace(record, attachments=record.attachments | {kind: donor.attachments[kind]})
     body = json.dumps({"KeyId": key_id}).encode()
-    outcome = site.front_end.single(kmip.GET_KMIP_OBJECT_OPERATION, body, forged, **site.users[NAS.fingerprint])
+    outcome = site.front_end.submit_one(kmip.GET_KMIP_OBJECT_OPERATION, body, forged, **site.users[NAS.fingerprint])
     assert outcome.code == "KMSInternalException"
 
 
 def test_the_kmip_permission_needs_format_level_4(site: Installation) -> None:
     """Services of version 0.3 could not read a domain that lists it."""
     operator = replace(site.domain.operators["front-end"], permissions=(Permission.KMIP,))
-    assert get_required_format_level(APPROVED_REQUEST_CODEC.decode(site.domain.approved(AddOperator(operator)))) == 4
+    assert (
+        get_required_format_level(
+            APPROVED_REQUEST_CODEC.decode(site.domain.make_approved_request(AddOperator(operator)))
+        )
+        == 4
+    )
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_objects_need_format_level_4(site: Installation) -> None:
     """Modules of version 0.3 could not read their metadata."""
     vault = site.domain.hosts[0].module.vault
     vault.permitted_level = PermittedFormatLevel()
     vault.permitted_level.raise_to(3)
-    with refused("UnsupportedOperationException"):
+    with expect_service_error("UnsupportedOperationException"):
         await site.create()
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_a_certificate_that_is_revoked_or_moved_loses_its_objects_at_once(site: Installation) -> None:
     """The store caches only a guess of the owner."""
     of_nas, of_ceph = await site.create(NAS, "a"), await site.create(CEPH, "a")
@@ -484,17 +489,17 @@ async def test_a_certificate_that_is_revoked_or_moved_loses_its_objects_at_once(
     site.users[NAS.fingerprint] = site.users[CEPH.fingerprint]
     assert await site.find_id("a") == of_ceph
     del site.users[NAS.fingerprint]
-    with refused("UnrecognizedClientException"):
+    with expect_service_error("UnrecognizedClientException"):
         await site.store.get(NAS, of_ceph)
 
 
-@in_event_loop
+@run_in_event_loop
 async def test_a_call_is_retried_unless_it_may_have_been_stored(site: Installation) -> None:
     """A module that does not respond has stored nothing, but a database that does not respond may have."""
     site.module_failures = [errors.PeerUnavailable("no module")] * 2
     await site.create()
     site.write_failures = [errors.RepositoryUnavailable("connection lost")]
-    with refused("DependencyTimeoutException"):
+    with expect_service_error("DependencyTimeoutException"):
         await site.create()
     assert await site.repository.count_keys() == 2
 

@@ -23,17 +23,17 @@ from keystead.services.link.server import HANDSHAKE_TIMEOUT_SECONDS, LinkServer
 from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.unix import BoundSocket
 from tests.simulators.modules import publish
-from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SettableClock
 
-ADA = person("ada")
+ADA = make_person("ada")
 NAMES = ("host-a", "host-b", "host-c")
-LINKS = {name: person(name, Permission.LINK) for name in NAMES}
-FRONT_END = person("front-end", Permission.SERVE)
+LINKS = {name: make_person(name, Permission.LINK) for name in NAMES}
+FRONT_END = make_person("front-end", Permission.SERVE)
 
 
 @cache
-def make_founded_domain(seed: int) -> Parties:
+def make_domain_with_operators(seed: int) -> Parties:
     """Return a domain with all of these operators."""
     return Parties([ADA, FRONT_END, *LINKS.values()], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)), seed)
 
@@ -60,7 +60,7 @@ class Events:
         """Record an event."""
         self.info(event, **fields)
 
-    async def until(self, event: str, **expected: object) -> dict[str, object]:
+    async def wait_for_event(self, event: str, **expected: object) -> dict[str, object]:
         """Wait for an event with these fields, and return all its fields."""
         while True:
             for name, fields in self.events:
@@ -74,13 +74,13 @@ class Domain:
     """A domain that changes while links run."""
 
     def __init__(self, seed: int = 0) -> None:
-        self.parties = make_founded_domain(seed).copy()
+        self.parties = make_domain_with_operators(seed).copy()
         self.versions: list[tuple[bytes, tuple[bytes, ...]]] = []
 
     def change(self, change: DomainChange) -> None:
         """Make the next version."""
-        token = self.parties.token(self.parties.request(change), ADA)
-        self.parties.follow(token)
+        token = self.parties.approve_and_issue_token(self.parties.make_change_request(change), ADA)
+        self.parties.advance_to(token)
         self.versions.append((token, self.parties.promises))
 
     def publish(self, disk: MemoryDisk) -> None:
@@ -126,21 +126,21 @@ class Host:
         self.readiness = ReadinessTracker(self.clock)
         self.server = LinkServer(listener, self.trust, offers, self.documents, self.readiness, self.log, patience)
 
-    def peer(self, other: "Host", name: str = "") -> Peer:
+    def get_peer(self, other: "Host", name: str = "") -> Peer:
         """Return the link of another host."""
         return Peer(PeerAddress(name or other.name, *other.address), self.trust, self.log)
 
-    def want(self, other: "Host", service: str) -> str:
+    def forward_service(self, other: "Host", service: str) -> str:
         """Listen for a service of another host, and return the path of the socket."""
         path = self.folder / f"{self.name}-{other.name}-{service}"
         bound = BoundSocket(f"unix:{path}", group_may_connect=False)
-        self.services.append(RemoteService(self.peer(other), service, bound, self.log))
+        self.services.append(RemoteService(self.get_peer(other), service, bound, self.log))
         return str(path)
 
     def exchange_documents(self, other: "Host") -> None:
         """Exchange documents with another host until the end."""
         randomness = SeededRandomness(1, "backoff")
-        self.tasks.append(asyncio.create_task(self.peer(other).exchange_documents(self.documents, randomness)))
+        self.tasks.append(asyncio.create_task(self.get_peer(other).exchange_documents(self.documents, randomness)))
 
     async def close(self) -> None:
         """Stop as the process does."""

@@ -17,7 +17,7 @@ from keystead.transport.unix import UnixNetwork
 from tests.simulators.simulated_host import SettableClock
 from tests.unit.services.link.joined_hosts import NAMES, Domain, Host, run_on_uvloop
 
-MINUTE = 60_000
+MINUTE_MS = 60_000
 
 
 class FrontEnd:
@@ -44,7 +44,7 @@ class FrontEnd:
         await asyncio.gather(self._task, return_exceptions=True)
         await self._listener.close()
 
-    async def until(self, condition: Callable[[], bool]) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Return when the condition holds after a comparison."""
         while not condition():
             self._compared.clear()
@@ -61,12 +61,16 @@ class FrontEnd:
 
 
 @asynccontextmanager
-async def three_hosts(folder: Path, database: SettableClock) -> AsyncIterator[list[FrontEnd]]:
+async def run_three_hosts(folder: Path, database: SettableClock) -> AsyncIterator[list[FrontEnd]]:
     """Yield the front ends of three joined hosts."""
     domain = Domain()
     hosts = [Host(domain, name, folder) for name in NAMES]
     front_ends = [
-        FrontEnd(one, {other.name: f"unix:{one.want(other, 'clock')}" for other in hosts if other is not one}, database)
+        FrontEnd(
+            one,
+            {other.name: f"unix:{one.forward_service(other, 'clock')}" for other in hosts if other is not one},
+            database,
+        )
         for one in hosts
     ]
     for one in front_ends:
@@ -86,25 +90,25 @@ def test_a_host_with_a_wrong_clock_is_not_ready_while_others_can_serve(tmp_path:
     database = SettableClock()
 
     async def main() -> None:
-        async with three_hosts(tmp_path, database) as (first, second, third):
+        async with run_three_hosts(tmp_path, database) as (first, second, third):
             wrong = third._host.clock  # noqa: SLF001 - the host of the test
-            wrong.time += 10 * MINUTE
-            await third.until(lambda: not third.clocks.is_clock_acceptable())
+            wrong.time += 10 * MINUTE_MS
+            await third.wait_until(lambda: not third.clocks.is_clock_acceptable())
             offsets = {one.labels: one.value for one in third.clocks.collect_samples() if "offset" in one.metric}
             assert offsets == {("host-a",): -600, ("host-b",): -600, (): -600}
-            await first.until(lambda: first.clocks.find_outliers() == {"host-c"})
+            await first.wait_until(lambda: first.clocks.find_outliers() == {"host-c"})
             assert third.clocks.find_outliers() == set()  # its own clock may be wrong
 
             first.is_working = second.is_working = False
-            await third.until(third.clocks.is_clock_acceptable)
+            await third.wait_until(third.clocks.is_clock_acceptable)
             second.is_working = True
-            await third.until(lambda: not third.clocks.is_clock_acceptable())
+            await third.wait_until(lambda: not third.clocks.is_clock_acceptable())
             database.time, stopped = 0, database.time
-            await third.until(third.clocks.is_clock_acceptable)
+            await third.wait_until(third.clocks.is_clock_acceptable)
             database.time = stopped
-            await third.until(lambda: not third.clocks.is_clock_acceptable())
+            await third.wait_until(lambda: not third.clocks.is_clock_acceptable())
             wrong.time = stopped
-            await third.until(third.clocks.is_clock_acceptable)
+            await third.wait_until(third.clocks.is_clock_acceptable)
             assert first.clocks.is_clock_acceptable()
             assert second.clocks.is_clock_acceptable()
 
@@ -116,10 +120,10 @@ def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp
     monkeypatch.setattr(clock_comparison, "COMPARISON_INTERVAL_SECONDS", 0.01)
 
     async def main() -> None:
-        async with three_hosts(tmp_path, SettableClock()) as (first, second, _):
+        async with run_three_hosts(tmp_path, SettableClock()) as (first, second, _):
 
             async def until_told(sample: metrics.Sample) -> None:
-                await first.until(lambda: sample in first.clocks.collect_samples())
+                await first.wait_until(lambda: sample in first.clocks.collect_samples())
 
             await until_told(metrics.HOST_READY_METRIC.sample(1, "host-b"))
             await until_told(metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(1_000, "host-b"))
@@ -133,7 +137,7 @@ def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp
 
 
 @pytest.mark.parametrize("time", [float("nan"), float("inf"), -1.0, 1e300])
-def test_a_link_that_tells_no_time_is_not_believed(tmp_path: Path, time: float) -> None:
+def test_a_link_that_reports_no_valid_time_is_ignored(tmp_path: Path, time: float) -> None:
     """Nor one of an older version, which closes the connection."""
 
     async def report() -> MonitoringReport:

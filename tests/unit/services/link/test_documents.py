@@ -13,12 +13,12 @@ from keystead.errors import FormatError
 from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.services.link.documents import MAX_SYNC_CONNECTIONS_PER_HOST, DomainSyncConnection
 from tests.simulators.modules import publish
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.unit.services.link.joined_hosts import LINKS, Domain, Host, run_on_uvloop
 
 
 @asynccontextmanager
-async def hosts(folder: Path, *domains: Domain):
+async def run_hosts(folder: Path, *domains: Domain):
     """Yield a host with the present documents of each domain."""
     running = [Host(domain, name, folder) for name, domain in zip(LINKS, domains, strict=False)]
     try:
@@ -28,7 +28,7 @@ async def hosts(folder: Path, *domains: Domain):
             await one.close()
 
 
-def changed(*changes) -> Domain:
+def make_changed_domain(*changes) -> Domain:
     """Return the domain after these changes."""
     domain = Domain()
     for one in changes:
@@ -38,35 +38,37 @@ def changed(*changes) -> Domain:
 
 def test_a_host_that_is_behind_fetches_every_version(tmp_path: Path) -> None:
     """Whichever end connected. The other roles of the host can verify what was written."""
-    newcomer = Operator.from_public_key("newcomer", person("newcomer").key.public_key, frozenset({Permission.LINK}))
-    domain = changed(AddDomainKey(), AddOperator(newcomer), AddDomainKey())
+    newcomer = Operator.from_public_key(
+        "newcomer", make_person("newcomer").key.public_key, frozenset({Permission.LINK})
+    )
+    domain = make_changed_domain(AddDomainKey(), AddOperator(newcomer), AddDomainKey())
 
     async def main() -> None:
-        async with hosts(tmp_path, Domain(), domain, Domain()) as (first, second, third):
+        async with run_hosts(tmp_path, Domain(), domain, Domain()) as (first, second, third):
             first.exchange_documents(second)
             second.exchange_documents(third)
             for behind in (first, third):
-                await behind.log.until("documents_fetched", host="host-b", version=3)
+                await behind.log.wait_for_event("documents_fetched", host="host-b", version=3)
                 assert DomainDirectory(behind.disk, domain.parties.state.domain_id).state == domain.parties.state
                 assert behind.trust.get_client_context("newcomer")
 
     run_on_uvloop(main())
 
 
-def test_a_change_travels(tmp_path: Path) -> None:
+def test_a_change_propagates_to_other_hosts(tmp_path: Path) -> None:
     """From the host whose coordinator published it, over a host in between."""
     domain = Domain()
 
     async def main() -> None:
-        async with hosts(tmp_path, domain, domain, domain) as (first, second, third):
+        async with run_hosts(tmp_path, domain, domain, domain) as (first, second, third):
             first.exchange_documents(second)
             second.exchange_documents(third)
-            await first.log.until("host_connected")
-            await second.log.until("host_connected")
+            await first.log.wait_for_event("host_connected")
+            await second.log.wait_for_event("host_connected")
             domain.change(AddDomainKey())
             domain.publish(first.disk)
             await first.documents.refresh()
-            await third.log.until("documents_fetched", version=1)
+            await third.log.wait_for_event("documents_fetched", version=1)
 
     run_on_uvloop(main())
 
@@ -76,13 +78,13 @@ def test_a_removed_link_is_refused(tmp_path: Path) -> None:
     domain = Domain()
 
     async def main() -> None:
-        async with hosts(tmp_path, domain, domain) as (first, second):
+        async with run_hosts(tmp_path, domain, domain) as (first, second):
             first.exchange_documents(second)
-            await first.log.until("host_connected")
+            await first.log.wait_for_event("host_connected")
             domain.change(RemoveOperator(LINKS["host-a"].operator.id))
             domain.publish(second.disk)
             await second.documents.refresh()
-            await first.log.until("host_refused", host="host-b")
+            await first.log.wait_for_event("host_refused", host="host-b")
             assert first.documents.newest.version == 0
 
     run_on_uvloop(main())
@@ -90,44 +92,44 @@ def test_a_removed_link_is_refused(tmp_path: Path) -> None:
 
 def test_documents_that_a_module_would_refuse_are_not_written(tmp_path: Path) -> None:
     """A captured link cannot have a token followed that members did not promise."""
-    domain = changed(AddDomainKey())
+    domain = make_changed_domain(AddDomainKey())
     token, _ = domain.versions[0]
 
     async def main() -> None:
-        async with hosts(tmp_path, Domain(), Domain()) as (first, second):
+        async with run_hosts(tmp_path, Domain(), Domain()) as (first, second):
             publish(second.disk, 1, token, [])
             second.documents.newest = links.LatestDomainVersionNotice(1, domain.parties.hash)
             first.exchange_documents(second)
-            refused = await first.log.until("documents_refused", host="host-b", version=1)
+            refused = await first.log.wait_for_event("documents_refused", host="host-b", version=1)
             assert refused["reason"] == "PromiseMissing"
             assert DomainTokenFiles(first.disk).read_domain_token(1) is None
 
     run_on_uvloop(main())
 
 
-def test_two_tokens_of_one_version_are_an_alarm(tmp_path: Path) -> None:
+def test_two_tokens_of_one_version_raise_an_alarm(tmp_path: Path) -> None:
     """Both hosts raise it; so does a host that is behind, and one that is ahead."""
     remove, add = RemoveOperator(LINKS["host-c"].operator.id), AddDomainKey()
     for ours, theirs in (((remove,), (add,)), ((remove,), (add, add)), ((remove, add), (add,))):
 
         async def main(ours=ours, theirs=theirs) -> None:
-            async with hosts(tmp_path, changed(*ours), changed(*theirs)) as (first, second):
+            async with run_hosts(tmp_path, make_changed_domain(*ours), make_changed_domain(*theirs)) as (first, second):
                 first.exchange_documents(second)
-                await first.log.until("domain_forked", host="host-b", newest=len(ours))
-                await second.log.until("domain_forked", host="host-a", newest=len(theirs))
+                await first.log.wait_for_event("domain_forked", host="host-b", newest=len(ours))
+                await second.log.wait_for_event("domain_forked", host="host-a", newest=len(theirs))
 
         run_on_uvloop(main())
 
 
 def test_a_valid_token_is_not_replaced(tmp_path: Path) -> None:
     """The coordinator may publish a version while the link verifies another token of it."""
-    ours, theirs = changed(RemoveOperator(LINKS["host-c"].operator.id)), changed(AddDomainKey())
+    ours, theirs = make_changed_domain(RemoveOperator(LINKS["host-c"].operator.id)), make_changed_domain(AddDomainKey())
 
     async def main() -> None:
-        async with hosts(tmp_path, Domain(), theirs) as (first, second):
+        async with run_hosts(tmp_path, Domain(), theirs) as (first, second):
             ours.publish(first.disk)
             first.exchange_documents(second)
-            await first.log.until("domain_forked", newest=1)
+            await first.log.wait_for_event("domain_forked", newest=1)
             assert DomainTokenFiles(first.disk).read_domain_token(1) == ours.versions[0][0]
 
     run_on_uvloop(main())
@@ -137,15 +139,15 @@ def test_links_of_two_domains_compare_nothing(tmp_path: Path) -> None:
     """Even if each domain lists the other one's link, for services that both use."""
 
     async def main() -> None:
-        async with hosts(tmp_path, Domain(), Domain(seed=1)) as (first, second):
+        async with run_hosts(tmp_path, Domain(), Domain(seed=1)) as (first, second):
             first.exchange_documents(second)
-            assert (await second.log.until("link_refused"))["reason"] == "it belongs to another domain"
-            await first.log.until("host_refused")
+            assert (await second.log.wait_for_event("link_refused"))["reason"] == "it belongs to another domain"
+            await first.log.wait_for_event("host_refused")
 
     run_on_uvloop(main())
 
 
-def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> None:
+def test_the_oldest_exchange_ends_if_a_host_has_too_many(tmp_path: Path) -> None:
     """Pods that share a name do not end each other's, and one that vanished can always connect again."""
 
     class Wire:
@@ -158,7 +160,7 @@ def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> No
             self.closed = True
 
     async def main() -> None:
-        async with hosts(tmp_path, Domain()) as (first,):
+        async with run_hosts(tmp_path, Domain()) as (first,):
             wires = [Wire() for _ in range(MAX_SYNC_CONNECTIONS_PER_HOST + 2)]
             for wire in wires:
                 exchange = DomainSyncConnection(first.documents, "host-b", accepted=True)

@@ -19,10 +19,10 @@ from keystead.services.link.hosts import KnownHosts
 from tests.unit.services.link.joined_hosts import Domain, Host, run_on_uvloop
 
 A, B, C = (HostAddress(f"host-{one}.example:7601", ("module-1",)) for one in "abc")
-MOVED = HostAddress("192.0.2.7:7601", ("module-1", "module-2"))
+MOVED_ADDRESS = HostAddress("192.0.2.7:7601", ("module-1", "module-2"))
 
 
-def listed(_: str) -> bool:
+def is_always_listed(_: str) -> bool:
     """Say that the domain lists every host."""
     return True
 
@@ -31,20 +31,20 @@ def test_a_host_knows_its_own_address_best() -> None:
     """Others tell what they know of it, which may be old."""
     known = KnownHosts({"host-b": B})
     known.own = A
-    known.merge_announcement("host-c", HostList(C, (("host-b", MOVED),)))
-    assert known.select_hosts_in_domain(listed) == {"host-b": B, "host-c": C}
-    known.merge_announcement("host-b", HostList(MOVED, ()))
-    assert known.build_announcement() == HostList(A, (("host-b", MOVED), ("host-c", C)))
+    known.merge_announcement("host-c", HostList(C, (("host-b", MOVED_ADDRESS),)))
+    assert known.select_hosts_in_domain(is_always_listed) == {"host-b": B, "host-c": C}
+    known.merge_announcement("host-b", HostList(MOVED_ADDRESS, ()))
+    assert known.build_announcement() == HostList(A, (("host-b", MOVED_ADDRESS), ("host-c", C)))
 
 
 def test_an_operator_corrects_an_address() -> None:
     """What he named before, and a host has corrected since, does not come back by itself."""
-    known = KnownHosts({"host-b": MOVED})
+    known = KnownHosts({"host-b": MOVED_ADDRESS})
     known.merge_configured_addresses({"host-b": B})
     known.merge_configured_addresses({"host-b": B, "host-c": C})
-    assert known.select_hosts_in_domain(listed) == {"host-b": MOVED, "host-c": C}
+    assert known.select_hosts_in_domain(is_always_listed) == {"host-b": MOVED_ADDRESS, "host-c": C}
     known.merge_configured_addresses({"host-b": A, "host-c": C})
-    assert known.select_hosts_in_domain(listed) == {"host-b": A, "host-c": C}
+    assert known.select_hosts_in_domain(is_always_listed) == {"host-b": A, "host-c": C}
 
 
 def test_only_hosts_that_the_domain_lists_are_used() -> None:
@@ -52,22 +52,24 @@ def test_only_hosts_that_the_domain_lists_are_used() -> None:
     assert KnownHosts({"host-b": B, "host-c": C}).select_hosts_in_domain({"host-c"}.__contains__) == {"host-c": C}
 
 
-def test_a_host_is_where_the_operator_says_until_it_speaks_for_itself() -> None:
+def test_the_configured_address_applies_until_the_host_announces_its_own() -> None:
     """A captured link may have told a false address before the host joined."""
     known = KnownHosts({})
     known.merge_configured_addresses({"host-b": B})
-    known.merge_announcement("host-b", HostList(B, (("host-c", MOVED), ("host-d", MOVED))))
+    known.merge_announcement("host-b", HostList(B, (("host-c", MOVED_ADDRESS), ("host-d", MOVED_ADDRESS))))
     known.merge_configured_addresses({"host-b": B, "host-c": C})
-    assert known.select_hosts_in_domain(listed) == {"host-b": B, "host-c": C, "host-d": MOVED}
+    assert known.select_hosts_in_domain(is_always_listed) == {"host-b": B, "host-c": C, "host-d": MOVED_ADDRESS}
     known.merge_announcement("host-d", HostList(A, ()))
-    known.merge_configured_addresses({"host-b": B, "host-c": C, "host-d": MOVED})
-    assert known.select_hosts_in_domain(listed)["host-d"] == A
+    known.merge_configured_addresses({"host-b": B, "host-c": C, "host-d": MOVED_ADDRESS})
+    assert known.select_hosts_in_domain(is_always_listed)["host-d"] == A
 
 
-def test_invented_hosts_leave_room_for_those_of_the_domain() -> None:
+def test_invented_hosts_do_not_displace_hosts_of_the_domain() -> None:
     """A captured link can tell as many names as a message has."""
     known = KnownHosts({"host-b": B})
-    known.merge_announcement("host-b", HostList(B, tuple((f"a-{number}", MOVED) for number in range(MAX_HOSTS))))
+    known.merge_announcement(
+        "host-b", HostList(B, tuple((f"a-{number}", MOVED_ADDRESS) for number in range(MAX_HOSTS)))
+    )
     known.select_hosts_in_domain({"host-b", "host-c"}.__contains__)
     known.merge_announcement("host-d", HostList(A, (("host-c", C),)))
     assert known.select_hosts_in_domain({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
@@ -85,7 +87,7 @@ def test_invented_hosts_leave_room_for_those_of_the_domain() -> None:
     ],
     ids=["no name of a host", "no text for a file", "too long for the path of a socket"],
 )
-def test_no_link_can_tell_what_stops_others(told: HostAddress) -> None:
+def test_a_link_cannot_announce_an_unusable_address(told: HostAddress) -> None:
     """What a link cannot use would end it at each start. What an operator named is not told, as others refuse it."""
     with pytest.raises(FormatError):
         MESSAGE_CODEC.decode(MESSAGE_CODEC.encode(HostList(told, ())))
@@ -107,13 +109,13 @@ class AttentiveHosts(KnownHosts):
         for name, _ in announcement.others:
             self.heard.put_nowait(name)
 
-    async def until(self, name: str) -> None:
+    async def wait_for_host(self, name: str) -> None:
         """Return once it has heard of this host."""
         while await self.heard.get() != name:
             pass
 
 
-def test_a_host_in_between_tells_two_others_of_each_other(tmp_path: Path) -> None:
+def test_a_host_announces_its_peers_to_each_other(tmp_path: Path) -> None:
     """As when two have joined with the same invitation."""
     domain = Domain()
 
@@ -126,16 +128,16 @@ def test_a_host_in_between_tells_two_others_of_each_other(tmp_path: Path) -> Non
             publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_DISCOVERY)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
-        await known[0].until("host-c")
-        await known[2].until("host-a")
-        assert known[0].select_hosts_in_domain(listed)["host-c"] == C
+        await known[0].wait_for_host("host-c")
+        await known[2].wait_for_host("host-a")
+        assert known[0].select_hosts_in_domain(is_always_listed)["host-c"] == C
         for host in hosts:
             await host.close()
 
     run_on_uvloop(main())
 
 
-def test_older_links_are_told_nothing(tmp_path: Path) -> None:
+def test_older_links_get_no_announcements(tmp_path: Path) -> None:
     """They would close the connection."""
     domain = Domain()
 
@@ -147,8 +149,8 @@ def test_older_links_are_told_nothing(tmp_path: Path) -> None:
         first.exchange_documents(second)
         domain.change(AddDomainKey())
         domain.publish(second.disk)
-        await first.log.until("documents_fetched")  # sent later than the addresses would be
-        assert first.documents.hosts.select_hosts_in_domain(listed) == {}
+        await first.log.wait_for_event("documents_fetched")  # sent later than the addresses would be
+        assert first.documents.hosts.select_hosts_in_domain(is_always_listed) == {}
         for host in (first, second):
             await host.close()
 

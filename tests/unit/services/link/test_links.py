@@ -25,7 +25,7 @@ from keystead.services.link.peers import Peer, PeerAddress, PeerRegistry
 from keystead.transport.unix import BoundSocket
 from tests.certificates import create_localhost_certificate
 from tests.simulators.loop import simulate
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.services.link.joined_hosts import (
     ADA,
@@ -40,13 +40,13 @@ from tests.unit.services.link.joined_hosts import (
 )
 
 MODULE = "module-1"
-LARGE = bytes(range(256)) * 16_384
+LARGE_MESSAGE = bytes(range(256)) * 16_384
 """More than what is buffered on the way."""
-STRANGER = person("stranger")
+STRANGER = make_person("stranger")
 
 
 @asynccontextmanager
-async def joined(folder: Path, **changed):
+async def run_joined_hosts(folder: Path, **changed):
     """Yield the domain, host-a and host-b, which offers an echo."""
     domain = Domain()
     async with Service(folder / "service", echo) as service:
@@ -61,7 +61,7 @@ async def joined(folder: Path, **changed):
             await second.close()
 
 
-async def heard(path: str, message: bytes) -> bytes:
+async def send_and_receive(path: str, message: bytes) -> bytes:
     """Return what answers a message at a socket, up to its length, or the end of the connection."""
     reader, writer = await asyncio.open_unix_connection(path)
     writer.write(message)
@@ -73,7 +73,7 @@ async def heard(path: str, message: bytes) -> bytes:
         writer.close()
 
 
-async def heard_by_stranger(address: tuple[str, int], context: ssl.SSLContext) -> bytes:
+async def request_as_stranger(address: tuple[str, int], context: ssl.SSLContext) -> bytes:
     """Return what a link answers to somebody who asks for a service with this TLS context; empty if it closes."""
     with suppress(OSError):
         reader, writer = await asyncio.open_connection(*address, ssl=context, server_hostname="")
@@ -89,10 +89,10 @@ def test_a_service_of_another_host_is_reached_at_a_local_socket(tmp_path: Path) 
     """Every byte arrives, however much is on the way, and several connections do not mix."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, _):
-            path = first.want(second, MODULE)
-            messages = [LARGE, LARGE[::-1], b"short"]
-            assert await asyncio.gather(*[heard(path, one) for one in messages]) == messages
+        async with run_joined_hosts(tmp_path) as (_, first, second, _):
+            path = first.forward_service(second, MODULE)
+            messages = [LARGE_MESSAGE, LARGE_MESSAGE[::-1], b"short"]
+            assert await asyncio.gather(*[send_and_receive(path, one) for one in messages]) == messages
 
     run_on_uvloop(main())
 
@@ -110,7 +110,7 @@ def test_when_one_end_closes_the_other_one_does(tmp_path: Path) -> None:
                 Host(domain, "host-a", tmp_path),
                 Host(domain, "host-b", tmp_path, {MODULE: service.address}),
             )
-            reader, writer = await asyncio.open_unix_connection(first.want(second, MODULE))
+            reader, writer = await asyncio.open_unix_connection(first.forward_service(second, MODULE))
             writer.write(b"bye")
             assert await reader.read() == b"bye"
             writer.close()
@@ -120,13 +120,13 @@ def test_when_one_end_closes_the_other_one_does(tmp_path: Path) -> None:
     run_on_uvloop(main())
 
 
-def test_only_what_is_offered_is_reached(tmp_path: Path) -> None:
+def test_only_offered_services_are_reachable(tmp_path: Path) -> None:
     """The connection to anything else ends without an answer."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
-            assert await heard(first.want(second, "coordinator"), b"hello") == b""
-            assert await second.log.until("service_not_offered") == {"host": "host-a"}
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
+            assert await send_and_receive(first.forward_service(second, "coordinator"), b"hello") == b""
+            assert await second.log.wait_for_event("service_not_offered") == {"host": "host-a"}
             assert service.connections == 0
 
     run_on_uvloop(main())
@@ -136,7 +136,7 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
     """Neither without a certificate, nor with one of his own, nor with a listed key that is not a link's."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (domain, first, second, service):
+        async with run_joined_hosts(tmp_path) as (domain, first, second, service):
             certificate, key = create_localhost_certificate(tmp_path)
             contexts = []
             for with_certificate in (False, True):
@@ -152,7 +152,7 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
                 for one in (STRANGER, FRONT_END)
             ]
             for context in contexts:
-                assert await heard_by_stranger(second.address, context) == b""
+                assert await request_as_stranger(second.address, context) == b""
             assert service.connections == 0
             listed = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=listed, server_hostname="")
@@ -163,21 +163,21 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
     run_on_uvloop(main())
 
 
-def test_a_link_cannot_stand_in_for_another(tmp_path: Path) -> None:
+def test_a_link_cannot_impersonate_another(tmp_path: Path) -> None:
     """Whoever is reached at the address of a host must have the key that the domain lists for that host."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
             with pytest.raises(PeerUnavailable):
-                await first.peer(second, "host-c").connect(ForwardConnectionRequest(MODULE))
+                await first.get_peer(second, "host-c").connect(ForwardConnectionRequest(MODULE))
             with pytest.raises(PeerUnavailable, match="host front-end is not part of the domain"):
-                await first.peer(second, "front-end").connect(ForwardConnectionRequest(MODULE))
+                await first.get_peer(second, "front-end").connect(ForwardConnectionRequest(MODULE))
             assert service.connections == 0
 
     run_on_uvloop(main())
 
 
-def certified(guest: OperatorKey, issuer: OperatorKey) -> bytes:
+def make_certified_key(guest: OperatorKey, issuer: OperatorKey) -> bytes:
     """Return a key with a certificate for it that another key signed."""
     names = [x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, one)]) for one in (issuer.ed25519.hex(), "guest")]
     begin = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
@@ -198,37 +198,41 @@ def certified(guest: OperatorKey, issuer: OperatorKey) -> bytes:
 def test_a_listed_key_cannot_let_others_in(tmp_path: Path) -> None:
     """OpenSSL accepts a certificate that a link signed for another key. The link does not."""
     file = tmp_path / "guest.pem"
-    file.write_bytes(certified(STRANGER.key, LINKS["host-a"].key))
+    file.write_bytes(make_certified_key(STRANGER.key, LINKS["host-a"].key))
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
             context = first.trust.get_client_context("host-b")
             context.load_cert_chain(file)
-            assert await heard_by_stranger(second.address, context) == b""
-            assert "not a link service of this domain" in str((await second.log.until("link_refused"))["reason"])
+            assert await request_as_stranger(second.address, context) == b""
+            assert "not a link service of this domain" in str(
+                (await second.log.wait_for_event("link_refused"))["reason"]
+            )
             assert service.connections == 0
 
     run_on_uvloop(main())
 
 
-def test_a_host_cannot_name_another_in_its_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_host_cannot_delegate_its_identity_with_a_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Not even one of the domain."""
-    chain = certified(LINKS["host-b"].key, LINKS["host-c"].key)
+    chain = make_certified_key(LINKS["host-b"].key, LINKS["host-c"].key)
     monkeypatch.setattr(operator_certificates, "create_certificate_with_key", lambda _: chain)
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, _):
+        async with run_joined_hosts(tmp_path) as (_, first, second, _):
             with pytest.raises(PeerUnavailable, match="not the expected one"):
-                await first.peer(second, "host-c").connect(ForwardConnectionRequest(MODULE))
+                await first.get_peer(second, "host-c").connect(ForwardConnectionRequest(MODULE))
 
     run_on_uvloop(main())
 
 
-def test_connections_are_as_safe_as_they_can_be(tmp_path: Path) -> None:
+def test_links_use_neither_older_tls_versions_nor_session_resumption(tmp_path: Path) -> None:
     """No link speaks an older TLS, or resumes a session, which would skip the judgement of the peer's key."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
             context = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=context, server_hostname="")
             writer.write(encode_opening(ForwardConnectionRequest(MODULE)) + b"hello")
@@ -238,7 +242,7 @@ def test_connections_are_as_safe_as_they_can_be(tmp_path: Path) -> None:
             assert not tls.session.has_ticket
             writer.close()
             context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_2
-            assert await heard_by_stranger(second.address, context) == b""
+            assert await request_as_stranger(second.address, context) == b""
             assert service.connections == 1
 
     run_on_uvloop(main())
@@ -249,8 +253,8 @@ def test_either_end_closes_connections_with_a_removed_link(tmp_path: Path, remov
     """Whoever opened them, and whichever host learns first."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (domain, first, second, _):
-            reader, writer = await asyncio.open_unix_connection(first.want(second, MODULE))
+        async with run_joined_hosts(tmp_path) as (domain, first, second, _):
+            reader, writer = await asyncio.open_unix_connection(first.forward_service(second, MODULE))
             writer.write(b"hello")
             assert await reader.readexactly(5) == b"hello"
             domain.change(RemoveOperator(LINKS[removed].operator.id))
@@ -263,22 +267,22 @@ def test_either_end_closes_connections_with_a_removed_link(tmp_path: Path, remov
     run_on_uvloop(main())
 
 
-def test_the_domain_decides_at_once_who_is_connected(tmp_path: Path) -> None:
+def test_a_domain_change_applies_to_connections_at_once(tmp_path: Path) -> None:
     """A removed link is refused, and a new one accepted, without a restart."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (domain, first, second, _):
-            path = first.want(second, MODULE)
-            assert await heard(path, b"hello") == b"hello"
+        async with run_joined_hosts(tmp_path) as (domain, first, second, _):
+            path = first.forward_service(second, MODULE)
+            assert await send_and_receive(path, b"hello") == b"hello"
             domain.change(RemoveOperator(LINKS["host-a"].operator.id))
             domain.change(
                 AddOperator(Operator.from_public_key("host-d", STRANGER.key.public_key, frozenset({Permission.LINK})))
             )
             domain.publish(second.disk)
             await second.documents.refresh()
-            assert await heard(path, b"again") == b""
+            assert await send_and_receive(path, b"again") == b""
             newcomer = Host(domain, "host-d", tmp_path, key=STRANGER.key)
-            assert await heard(newcomer.want(second, MODULE), b"hello") == b"hello"
+            assert await send_and_receive(newcomer.forward_service(second, MODULE), b"hello") == b"hello"
             await newcomer.close()
 
     run_on_uvloop(main())
@@ -288,12 +292,14 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
     """Its module must install the change too. If the change is abandoned, the host is a stranger again."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (domain, first, _, _):
+        async with run_joined_hosts(tmp_path) as (domain, first, _, _):
             added = AddOperator(
                 Operator.from_public_key("host-d", STRANGER.key.public_key, frozenset({Permission.LINK}))
             )
             documents = DomainTokenFiles(first.disk)
-            documents.publish_pending_token(domain.parties.token(domain.parties.request(added), ADA))
+            documents.publish_pending_token(
+                domain.parties.approve_and_issue_token(domain.parties.make_change_request(added), ADA)
+            )
             await first.documents.refresh()
             assert first.trust.get_client_context("host-d")
             assert first.trust.get_client_context("host-b")
@@ -316,11 +322,11 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
     ],
     ids=["another name", "too long", "empty", "no name", "HTTP"],
 )
-def test_anything_but_an_opening_ends_the_connection(tmp_path: Path, first_message: bytes) -> None:
+def test_an_invalid_first_message_ends_the_connection(tmp_path: Path, first_message: bytes) -> None:
     """Also for a link of the domain."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
             context = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=context, server_hostname="")
             writer.write(first_message)
@@ -332,11 +338,11 @@ def test_anything_but_an_opening_ends_the_connection(tmp_path: Path, first_messa
     run_on_uvloop(main())
 
 
-def test_who_says_nothing_is_disconnected(tmp_path: Path) -> None:
+def test_a_silent_peer_is_disconnected(tmp_path: Path) -> None:
     """Before the TLS handshake and after it."""
 
     async def main() -> None:
-        async with joined(tmp_path, patience=0.1) as (_, first, second, _):
+        async with run_joined_hosts(tmp_path, patience=0.1) as (_, first, second, _):
             reader, writer = await asyncio.open_connection(*second.address)
             assert await reader.read() == b""
             writer.close()
@@ -349,15 +355,15 @@ def test_who_says_nothing_is_disconnected(tmp_path: Path) -> None:
     run_on_uvloop(main())
 
 
-def test_strangers_keep_no_link_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unfinished_handshakes_do_not_lock_out_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of those who do not finish their handshake, the newest replaces the oldest."""
     monkeypatch.setattr(server, "MAX_CONCURRENT_HANDSHAKES", 2)
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, _):
+        async with run_joined_hosts(tmp_path) as (_, first, second, _):
             strangers = [await asyncio.open_connection(*second.address) for _ in range(3)]
             assert await strangers[0][0].read() == b""
-            assert await heard(first.want(second, MODULE), b"hello") == b"hello"
+            assert await send_and_receive(first.forward_service(second, MODULE), b"hello") == b"hello"
             for _, writer in strangers:
                 writer.close()
 
@@ -369,16 +375,16 @@ def test_one_link_has_a_limited_number_of_connections(tmp_path: Path, monkeypatc
     monkeypatch.setattr(trust, "MAX_INCOMING_CONNECTIONS_PER_HOST", 2)
 
     async def main() -> None:
-        async with joined(tmp_path) as (domain, first, second, _):
+        async with run_joined_hosts(tmp_path) as (domain, first, second, _):
             other = Host(domain, "host-c", tmp_path)
-            path = first.want(second, MODULE)
+            path = first.forward_service(second, MODULE)
             held = [await asyncio.open_unix_connection(path) for _ in range(2)]
             for reader, writer in held:
                 writer.write(b"hello")
                 assert await reader.readexactly(5) == b"hello"
-            assert await heard(path, b"hello") == b""
-            assert "too many" in str((await second.log.until("link_refused"))["reason"])
-            assert await heard(other.want(second, MODULE), b"hello") == b"hello"
+            assert await send_and_receive(path, b"hello") == b""
+            assert "too many" in str((await second.log.wait_for_event("link_refused"))["reason"])
+            assert await send_and_receive(other.forward_service(second, MODULE), b"hello") == b"hello"
             for _, writer in held:
                 writer.close()
             await other.close()
@@ -396,8 +402,8 @@ def test_a_host_that_vanishes_is_noticed_by_the_kernel(tmp_path: Path) -> None:
     }
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, _):
-            end = await first.peer(second).connect(ForwardConnectionRequest(MODULE))
+        async with run_joined_hosts(tmp_path) as (_, first, second, _):
+            end = await first.get_peer(second).connect(ForwardConnectionRequest(MODULE))
             for one in (end.transport.get_extra_info("socket"), second.listener):
                 assert {option: one.getsockopt(*option) for option in expected} == expected
             end.abort()
@@ -409,26 +415,26 @@ def test_a_host_that_vanishes_is_noticed_by_the_kernel(tmp_path: Path) -> None:
             assert {option: accepted.getsockopt(*option) for option in expected} == expected
 
 
-def test_a_host_without_a_link_is_told_at_once(tmp_path: Path) -> None:
+def test_a_connection_to_a_host_without_a_link_closes_at_once(tmp_path: Path) -> None:
     """The local connection closes, so that the role tries another module; it is served once the host is back."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, service):
-            path = first.want(second, MODULE)
+        async with run_joined_hosts(tmp_path) as (_, first, second, service):
+            path = first.forward_service(second, MODULE)
             await second.server.close()
-            assert await heard(path, b"hello") == b""
-            assert (await first.log.until("host_unreachable"))["host"] == "host-b"
+            assert await send_and_receive(path, b"hello") == b""
+            assert (await first.log.wait_for_event("host_unreachable"))["host"] == "host-b"
             second.listen(socket.create_server(second.address), {MODULE: service.address})
-            assert await heard(path, b"hello") == b"hello"
+            assert await send_and_receive(path, b"hello") == b"hello"
 
     run_on_uvloop(main())
 
 
-def test_hosts_are_joined_and_parted_while_the_process_runs(tmp_path: Path) -> None:
+def test_hosts_are_added_and_removed_while_the_process_runs(tmp_path: Path) -> None:
     """Only what changed is touched: an open connection outlives the end of its service."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, second, _), asyncio.TaskGroup() as tasks:
+        async with run_joined_hosts(tmp_path) as (_, first, second, _), asyncio.TaskGroup() as tasks:
 
             def bound(host: str, service: str) -> BoundSocket:
                 return BoundSocket(f"unix:{tmp_path}/{host}.{service}", group_may_connect=False)
@@ -437,12 +443,12 @@ def test_hosts_are_joined_and_parted_while_the_process_runs(tmp_path: Path) -> N
             address = PeerAddress("host-b", *second.address)
             path = f"{tmp_path}/host-b.{MODULE}"
             await peers.set_peers({address: []}, tasks)
-            await first.log.until("host_connected")
+            await first.log.wait_for_event("host_connected")
             with pytest.raises(OSError, match="No such file"):
                 await asyncio.open_unix_connection(path)
             for services in ([MODULE], [MODULE, "coordinator"]):
                 await peers.set_peers({address: services}, tasks)
-                assert await heard(path, b"hello") == b"hello"
+                assert await send_and_receive(path, b"hello") == b"hello"
             reader, writer = await asyncio.open_unix_connection(path)
             writer.write(b"hello")
             assert await reader.readexactly(5) == b"hello"
@@ -457,11 +463,11 @@ def test_hosts_are_joined_and_parted_while_the_process_runs(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "a..b", "x" * 64])
-def test_an_address_that_leads_nowhere_is_told(tmp_path: Path, host: str) -> None:
+def test_an_unreachable_address_is_reported(tmp_path: Path, host: str) -> None:
     """Whatever the configuration says, the process goes on."""
 
     async def main() -> None:
-        async with joined(tmp_path) as (_, first, _, _):
+        async with run_joined_hosts(tmp_path) as (_, first, _, _):
             peer = Peer(PeerAddress("host-b", host, 1), first.trust, first.log)
             with pytest.raises(PeerUnavailable, match=r"cannot be reached: \w"):
                 await peer.connect(ForwardConnectionRequest(MODULE))
@@ -469,7 +475,7 @@ def test_an_address_that_leads_nowhere_is_told(tmp_path: Path, host: str) -> Non
     run_on_uvloop(main())
 
 
-class Wire(asyncio.Transport):
+class FakeTransport(asyncio.Transport):
     """A transport that only notes whether it is read."""
 
     is_read = True
@@ -500,7 +506,7 @@ class Wire(asyncio.Transport):
 
 def test_a_slow_reader_makes_the_other_end_wait() -> None:
     """So a connection uses a limited amount of memory, in both directions."""
-    wires, ends = (Wire(), Wire()), (TunnelEndpoint(), TunnelEndpoint())
+    wires, ends = (FakeTransport(), FakeTransport()), (TunnelEndpoint(), TunnelEndpoint())
     for wire, end in zip(wires, ends, strict=True):
         end.connection_made(wire)
     ends[0].data_received(b"early")
@@ -516,11 +522,11 @@ def test_a_slow_reader_makes_the_other_end_wait() -> None:
     assert wires[0].most == wires[1].most == 256 * 1024
 
 
-def test_what_was_sent_before_the_end_still_arrives_unless_nobody_takes_it() -> None:
+def test_data_sent_before_a_close_is_delivered_unless_the_peer_never_reads() -> None:
     """The other connection is closed in order, and cut off after a while."""
 
     async def main() -> None:
-        wires, ends = (Wire(), Wire()), (TunnelEndpoint(), TunnelEndpoint())
+        wires, ends = (FakeTransport(), FakeTransport()), (TunnelEndpoint(), TunnelEndpoint())
         for wire, end in zip(wires, ends, strict=True):
             end.connection_made(wire)
         ends[0].pair_with(ends[1])

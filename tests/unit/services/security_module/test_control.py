@@ -25,11 +25,11 @@ RECORD = KeyRecord(b"head", {}, {})
 
 
 @pytest.fixture(scope="module")
-def idle() -> tuple[ModuleHost, ModuleHost]:
+def idle_modules() -> tuple[ModuleHost, ModuleHost]:
     """Two modules that cannot open records: a recovery member, and one without a domain."""
     domain = ModuleDomain()
     domain.recovery = {domain.hosts[1].name}
-    domain.with_key()
+    domain.install_domain_key()
     return domain.hosts[1], ModuleHost("blank", domain, 9)
 
 
@@ -50,10 +50,10 @@ def idle() -> tuple[ModuleHost, ModuleHost]:
     ids=lambda one: type(one).__name__,
 )
 def test_a_module_that_cannot_open_records_refuses_maintenance(
-    idle: tuple[ModuleHost, ModuleHost], request_: Request
+    idle_modules: tuple[ModuleHost, ModuleHost], request_: Request
 ) -> None:
     """Otherwise the coordinator would believe that nothing is due."""
-    for host in idle:
+    for host in idle_modules:
         answer = host.call(request_)
         assert isinstance(answer, ErrorResponse)
         assert answer.number == NotAMember.number

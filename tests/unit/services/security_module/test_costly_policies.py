@@ -22,19 +22,19 @@ from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 
 pytestmark = pytest.mark.slow
 
-OTHER = "444455556666"
+OTHER_ACCOUNT = "444455556666"
 MAX_STEPS_PER_FRAME = 2 * MAX_EVALUATION_STEPS + CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS * EVALUATION_STEPS_PER_MS
 """Steps of one account in a frame: its share, and what was begun before that was taken."""
 
 
-def _policy(**statement: Any) -> str:
+def _make_policy(**statement: Any) -> str:
     allowed = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "kms:*", "Resource": "*"}
     denied = {"Effect": "Deny", "Principal": "*", "Action": "kms:*", "Resource": "*"} | statement
     return json.dumps({"Version": "2012-10-17", "Statement": [allowed, denied]}, separators=(",", ":"))
 
 
 @pytest.fixture
-def spent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+def budget_charges(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Records every charge."""
     made: list[int] = []
     spend = PolicyEvaluationBudget.spend
@@ -47,7 +47,7 @@ def spent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return made
 
 
-def _page(front_end: FrontEnd) -> list[KeyRecord]:
+def _make_page_of_records(front_end: FrontEnd) -> list[KeyRecord]:
     """Return the records of a thousand keys that the module has not seen."""
     vault = front_end.domain.hosts[0].module.vault
     metadata = decode_metadata(vault.open_metadata(front_end.records[front_end.create()].head))
@@ -55,46 +55,51 @@ def _page(front_end: FrontEnd) -> list[KeyRecord]:
     return [KeyRecord(vault.seal_metadata(one).head, {}, {}) for one in heads]
 
 
-def test_expensive_policies_are_throttled(spent: list[int]) -> None:
+def test_expensive_policies_are_throttled(budget_charges: list[int]) -> None:
     """The other account is served."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
     cheap = front_end.create()
-    policy = _policy(Condition={"ForAnyValue:StringLike": {"kms:EncryptionContextKeys": ["*?a"] * 90}})
-    key = KeyId(front_end.answer("CreateKey", {"Policy": policy})["KeyMetadata"]["KeyId"])
+    policy = _make_policy(Condition={"ForAnyValue:StringLike": {"kms:EncryptionContextKeys": ["*?a"] * 90}})
+    key = KeyId(front_end.call_successfully("CreateKey", {"Policy": policy})["KeyMetadata"]["KeyId"])
     front_end.domain.clock.time += 1_000
     costly = []
     for place in range(MAX_ITEMS_PER_FRAME - 2):  # no two alike, for then one is judged for both
         names = {f"name-{place}-{number}": "" for number in range(100)}
         body = json.dumps({"KeyId": key, "Plaintext": "eA==", "EncryptionContext": names}).encode()
-        costly.append(front_end.item("Encrypt", body, front_end.records[key]))
-    small = front_end.item(
+        costly.append(front_end.make_work_item("Encrypt", body, front_end.records[key]))
+    small = front_end.make_work_item(
         "Encrypt", json.dumps({"KeyId": cheap, "Plaintext": "eA=="}).encode(), front_end.records[cheap]
     )
-    theirs = front_end.item("GenerateRandom", b'{"NumberOfBytes":8}', account=OTHER, principal=root_arn(OTHER))
-    spent.clear()
+    theirs = front_end.make_work_item(
+        "GenerateRandom", b'{"NumberOfBytes":8}', account=OTHER_ACCOUNT, principal=root_arn(OTHER_ACCOUNT)
+    )
+    budget_charges.clear()
     *judged, own, other = [outcome.code for outcome in front_end.submit(*costly, small, theirs)]
     assert judged[0] == own == other == ""
     assert judged[-1] == "ThrottlingException"
-    assert sum(spent) < MAX_STEPS_PER_FRAME
-    assert front_end.single("ListKeys", b'{"Limit":1000}', *_page(front_end)).code == "ThrottlingException"
+    assert sum(budget_charges) < MAX_STEPS_PER_FRAME
+    assert (
+        front_end.submit_one("ListKeys", b'{"Limit":1000}', *_make_page_of_records(front_end)).code
+        == "ThrottlingException"
+    )
 
 
 @pytest.mark.parametrize("text", ["?a*", "*", "\\u002a", "a"])
-def test_policies_are_parsed_quickly(spent: list[int], text: str) -> None:
+def test_policies_are_parsed_quickly(budget_charges: list[int], text: str) -> None:
     """An ARN as long as a whole policy is refused early or parsed at once."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
-    policy = _policy(Resource="arn:aws:kms:a:b:@")
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
+    policy = _make_policy(Resource="arn:aws:kms:a:b:@")
     policy = policy.replace("@", text * ((MAX_POLICY_BYTES - len(policy)) // len(text)))
     body = json.dumps({"Policy": policy}).encode()
-    spent.clear()
-    outcomes = front_end.submit(*[front_end.item("CreateKey", body) for _ in range(MAX_ITEMS_PER_FRAME)])
+    budget_charges.clear()
+    outcomes = front_end.submit(*[front_end.make_work_item("CreateKey", body) for _ in range(MAX_ITEMS_PER_FRAME)])
     assert {outcome.code for outcome in outcomes} <= {"", "LimitExceededException", "ThrottlingException"}
-    assert sum(spent) < MAX_STEPS_PER_FRAME
+    assert sum(budget_charges) < MAX_STEPS_PER_FRAME
 
 
-def test_listing_many_grants_is_throttled(spent: list[int]) -> None:
+def test_listing_many_grants_is_throttled(budget_charges: list[int]) -> None:
     """Although the requests are short."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
     key = front_end.create()
     vault = front_end.domain.hosts[0].module.vault
     grant = KeyGrant("0" * 64, 1, ACCOUNT, root_arn(ACCOUNT), root_arn(ACCOUNT), ("Encrypt",), None, "")
@@ -104,39 +109,42 @@ def test_listing_many_grants_is_throttled(spent: list[int]) -> None:
     )
     record = KeyRecord(vault.seal_metadata(encode_metadata(metadata)).head, {}, {GRANTS_ATTACHMENT: many})
     body = json.dumps({"RetiringPrincipal": root_arn(ACCOUNT)}).encode()
-    spent.clear()
+    budget_charges.clear()
     codes = [
         one.code
-        for one in front_end.submit(*[front_end.item("ListRetirableGrants", body, record)] * MAX_ITEMS_PER_FRAME)
+        for one in front_end.submit(
+            *[front_end.make_work_item("ListRetirableGrants", body, record)] * MAX_ITEMS_PER_FRAME
+        )
     ]
     assert (codes[0], codes[-1]) == ("", "ThrottlingException")
-    assert sum(spent) < MAX_STEPS_PER_FRAME
+    assert sum(budget_charges) < MAX_STEPS_PER_FRAME
 
 
-def test_parsing_many_grants_is_throttled(spent: list[int]) -> None:
+def test_parsing_many_grants_is_throttled(budget_charges: list[int]) -> None:
     """After each new grant, the next use of the key parses all of them."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
     key = front_end.create()
     grant = {"KeyId": key, "GranteePrincipal": root_arn(ACCOUNT), "Operations": ["Encrypt"]}
     codes = []
     for number in range(100):
         pairs = {f"{number}-{pair}".ljust(192, "n"): "v" * 192 for pair in range(8)}
         body = json.dumps(grant | {"Constraints": {"EncryptionContextSubset": pairs}}).encode()
-        codes.append(front_end.single("CreateGrant", body, front_end.records[key]).code)
+        codes.append(front_end.submit_one("CreateGrant", body, front_end.records[key]).code)
     assert (codes[0], codes[-1]) == ("", "ThrottlingException")
-    assert sum(spent) < MAX_STEPS_PER_FRAME
+    assert sum(budget_charges) < MAX_STEPS_PER_FRAME
 
 
-def test_listing_many_keys_is_throttled(spent: list[int]) -> None:
+def test_listing_many_keys_is_throttled(budget_charges: list[int]) -> None:
     """Each record of the page is decrypted unless it is cached."""
-    front_end = FrontEnd(ModuleDomain(1).with_key())
-    pages = [_page(front_end) for _ in range(10)]
-    spent.clear()
+    front_end = FrontEnd(ModuleDomain(1).install_domain_key())
+    pages = [_make_page_of_records(front_end) for _ in range(10)]
+    budget_charges.clear()
     codes = [
-        one.code for one in front_end.submit(*[front_end.item("ListKeys", b'{"Limit":1000}', *one) for one in pages])
+        one.code
+        for one in front_end.submit(*[front_end.make_work_item("ListKeys", b'{"Limit":1000}', *one) for one in pages])
     ]
     assert (codes[0], codes[-1]) == ("", "ThrottlingException")
-    assert sum(spent) < MAX_STEPS_PER_FRAME
+    assert sum(budget_charges) < MAX_STEPS_PER_FRAME
     opened = pages[codes.count("") - 1]
-    again = front_end.submit(*[front_end.item("ListKeys", b'{"Limit":1000}', *opened)] * MAX_ITEMS_PER_FRAME)
+    again = front_end.submit(*[front_end.make_work_item("ListKeys", b'{"Limit":1000}', *opened)] * MAX_ITEMS_PER_FRAME)
     assert {one.code for one in again} == {""}

@@ -10,28 +10,28 @@ from keystead.core.protocols.module_session.work import WorkItemResult
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 CONTEXT = {"aws:s3:arn": "arn:aws:s3:::documents/plans"}
-SERVICE = {"chain": (bytes(32),)}
+SERVICE_CLAIMS = {"chain": (bytes(32),)}
 """Claims of a request that a service makes."""
-INVALID = "InvalidCiphertextException"
+INVALID_CIPHERTEXT_CODE = "InvalidCiphertextException"
 
 
 class World:
     """A module with two keys."""
 
     def __init__(self) -> None:
-        self._front_end = FrontEnd(ModuleDomain(1).with_key())
+        self._front_end = FrontEnd(ModuleDomain(1).install_domain_key())
         self.key, self.other = self._front_end.create(), self._front_end.create()
 
-    def ask(self, action: str, members: dict[str, Any], **claims: Any) -> WorkItemResult:
+    def send_request(self, action: str, members: dict[str, Any], **claims: Any) -> WorkItemResult:
         """Return the outcome of a request; one with a destination needs both keys."""
         keys = [self.key, self.other] if "DestinationKeyId" in members else [self.key]
         records = [self._front_end.records[key] for key in keys]
-        return self._front_end.single(action, json.dumps(members).encode(), *records, **claims)
+        return self._front_end.submit_one(action, json.dumps(members).encode(), *records, **claims)
 
-    def data_key(self, **claims: Any) -> dict[str, Any]:
+    def generate_data_key(self, **claims: Any) -> dict[str, Any]:
         """Return a data key for an object."""
         members = {"KeyId": self.key, "KeySpec": "AES_256", "EncryptionContext": CONTEXT}
-        answer: dict[str, Any] = json.loads(bytes(self.ask("GenerateDataKey", members, **claims).body))
+        answer: dict[str, Any] = json.loads(bytes(self.send_request("GenerateDataKey", members, **claims).body))
         return answer
 
 
@@ -41,33 +41,36 @@ def world() -> World:
     return World()
 
 
-def test_the_customer_decrypts_what_a_service_encrypted_for_him(world: World) -> None:
+def test_a_customer_decrypts_what_a_service_encrypted_on_their_behalf(world: World) -> None:
     """With the right encryption context, and one by one or in a batch."""
-    made = world.data_key(**SERVICE)
+    made = world.generate_data_key(**SERVICE_CLAIMS)
     members = {"CiphertextBlob": made["CiphertextBlob"], "EncryptionContext": CONTEXT}
-    assert json.loads(bytes(world.ask("Decrypt", members).body))["Plaintext"] == made["Plaintext"]
-    batch = json.loads(bytes(world.ask("Keystead.DecryptBatch", {"Items": [members]}).body))
+    assert json.loads(bytes(world.send_request("Decrypt", members).body))["Plaintext"] == made["Plaintext"]
+    batch = json.loads(bytes(world.send_request("Keystead.DecryptBatch", {"Items": [members]}).body))
     assert batch["Items"][0]["Plaintext"] == made["Plaintext"]
     for other in ({}, {"aws:s3:arn": "arn:aws:s3:::documents/other"}):
-        assert world.ask("Decrypt", members | {"EncryptionContext": other}).code == INVALID
+        assert world.send_request("Decrypt", members | {"EncryptionContext": other}).code == INVALID_CIPHERTEXT_CODE
 
 
-def test_the_customer_makes_no_data_key_for_the_service(world: World) -> None:
+def test_a_customer_cannot_create_a_data_key_for_the_service(world: World) -> None:
     """Otherwise he could plant objects, or move them, where he may not write."""
-    own = {"CiphertextBlob": world.data_key()["CiphertextBlob"], "EncryptionContext": CONTEXT}
-    assert world.ask("Decrypt", own, **SERVICE).code == INVALID
+    own = {"CiphertextBlob": world.generate_data_key()["CiphertextBlob"], "EncryptionContext": CONTEXT}
+    assert world.send_request("Decrypt", own, **SERVICE_CLAIMS).code == INVALID_CIPHERTEXT_CODE
     moved = {
-        "CiphertextBlob": world.data_key(**SERVICE)["CiphertextBlob"],
+        "CiphertextBlob": world.generate_data_key(**SERVICE_CLAIMS)["CiphertextBlob"],
         "SourceEncryptionContext": CONTEXT,
         "DestinationKeyId": world.other,
         "DestinationEncryptionContext": CONTEXT,
     }
-    assert world.ask("ReEncrypt", moved).code == INVALID
-    assert world.ask("ReEncrypt", moved, **SERVICE).code == ""
+    assert world.send_request("ReEncrypt", moved).code == INVALID_CIPHERTEXT_CODE
+    assert world.send_request("ReEncrypt", moved, **SERVICE_CLAIMS).code == ""
 
 
 def test_plain_ciphertexts_are_decrypted_as_before(world: World) -> None:
     members = {"KeyId": world.key, "Plaintext": b64encode(b"x").decode()}
-    sealed = json.loads(bytes(world.ask("Encrypt", members).body))["CiphertextBlob"]
-    assert world.ask("Decrypt", {"CiphertextBlob": sealed}).code == ""
-    assert world.ask("Decrypt", {"CiphertextBlob": sealed, "EncryptionContext": CONTEXT}).code == INVALID
+    sealed = json.loads(bytes(world.send_request("Encrypt", members).body))["CiphertextBlob"]
+    assert world.send_request("Decrypt", {"CiphertextBlob": sealed}).code == ""
+    assert (
+        world.send_request("Decrypt", {"CiphertextBlob": sealed, "EncryptionContext": CONTEXT}).code
+        == INVALID_CIPHERTEXT_CODE
+    )

@@ -46,31 +46,31 @@ from tests.simulators.simulated_host import PowerCut
 MAX_WRITES = 12
 
 
-def refused(host: ModuleHost, request: Request, error: type[Refusal]) -> bool:
+def is_refused(host: ModuleHost, request: Request, error: type[Refusal]) -> bool:
     """Whether the module refuses with this error."""
     answer = host.call(request)
     return isinstance(answer, ErrorResponse) and answer.number == error.number
 
 
-def granted(host: ModuleHost, request: Request) -> Response:
+def expect_success(host: ModuleHost, request: Request) -> Response:
     """Return the answer, which must not be a refusal."""
     answer = host.call(request)
     assert not isinstance(answer, ErrorResponse), answer
     return answer
 
 
-def dropping(domain: ModuleDomain) -> bytes:
+def make_drop_token(domain: ModuleDomain) -> bytes:
     """Return a token that drops the retired domain key."""
-    old = domain.with_retired_key()
-    return domain.propose(DropDomainKey(old, domain.offers(old), ()))
+    old = domain.replace_and_retire_domain_key()
+    return domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
 
 
 def test_a_dropped_domain_key_is_unrecoverable() -> None:
     """Neither the module's sealing key nor its disk opens an earlier token."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     before = [(host.module.identity, host.disk.snapshot()) for host in domain.hosts]
     earlier = domain.propose(AddDomainKey())
-    token = dropping(domain)
+    token = make_drop_token(domain)
     old = domain.hosts[0].module.membership.installed_domain.keys[domain.state.domain_keys[0].id]  # type: ignore[index]
     domain.install(token)
     assert len(domain.state.domain_keys) == len(domain.state.dropped) == 1
@@ -99,16 +99,16 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
         assert host.module.membership.installed_domain.state == domain.state
 
 
-def test_an_offer_is_made_once_for_each_predecessor() -> None:
+def test_a_sealing_key_is_proposed_once_for_each_predecessor() -> None:
     """A second request returns the same offer, also after a restart. The next state gets a new one."""
-    domain = ModuleDomain().with_key()
-    (first, second), again = domain.offers(), domain.offers()
+    domain = ModuleDomain().install_domain_key()
+    (first, second), again = domain.collect_proposed_sealing_keys(), domain.collect_proposed_sealing_keys()
     assert (first, second) == again
     host = domain.hosts[0]
     host.start()
-    assert domain.offers() == again
+    assert domain.collect_proposed_sealing_keys() == again
     domain.change(AddDomainKey())
-    later = [offer.PROPOSED_SEALING_KEY_CODEC.decode(one) for one in domain.offers()]
+    later = [offer.PROPOSED_SEALING_KEY_CODEC.decode(one) for one in domain.collect_proposed_sealing_keys()]
     assert [one.number for one in later] == [2, 2]
     assert {one.predecessor for one in later} == {domain.hash}
     assert {one.sealing for one in later}.isdisjoint(
@@ -116,85 +116,85 @@ def test_an_offer_is_made_once_for_each_predecessor() -> None:
     )
 
 
-def test_an_offer_is_for_one_change() -> None:
+def test_a_proposed_sealing_key_is_for_one_change() -> None:
     """Another change gets a new offer, unless a token that is sealed to the first may still be installed."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     host, old = domain.hosts[0], domain.state.newest_key_id
-    first, second = granted(host, messages.MakeOffer()), granted(host, messages.MakeOffer(old))
+    first, second = expect_success(host, messages.MakeOffer()), expect_success(host, messages.MakeOffer(old))
     assert isinstance(first, messages.ProposedSealingKeyResponse)
     assert isinstance(second, messages.ProposedSealingKeyResponse)
     assert (
         offer.PROPOSED_SEALING_KEY_CODEC.decode(first.offer).sealing
         != offer.PROPOSED_SEALING_KEY_CODEC.decode(second.offer).sealing
     )
-    assert refused(host, messages.PromiseSuccessor(domain.propose(RenewSealingKey(first.offer))), OfferMissing)
-    _promise(host, domain.propose(AddDomainKey()))
-    assert granted(host, messages.MakeOffer(old)) == second
-    assert refused(host, messages.MakeOffer(), PromiseBroken)
+    assert is_refused(host, messages.PromiseSuccessor(domain.propose(RenewSealingKey(first.offer))), OfferMissing)
+    _request_promise(host, domain.propose(AddDomainKey()))
+    assert expect_success(host, messages.MakeOffer(old)) == second
+    assert is_refused(host, messages.MakeOffer(), PromiseBroken)
 
 
-def test_a_recovery_member_keeps_its_first_offer() -> None:
+def test_a_recovery_member_keeps_its_first_proposed_sealing_key() -> None:
     """A token does not need its promise, so one that is sealed to the offer may be installed already."""
     domain = ModuleDomain()
     domain.recovery = {domain.hosts[1].name}
-    domain.with_key()
-    granted(domain.hosts[1], messages.MakeOffer())
-    assert refused(domain.hosts[1], messages.MakeOffer(domain.state.newest_key_id), PromiseBroken)
+    domain.install_domain_key()
+    expect_success(domain.hosts[1], messages.MakeOffer())
+    assert is_refused(domain.hosts[1], messages.MakeOffer(domain.state.newest_key_id), PromiseBroken)
 
 
-def test_only_members_make_offers() -> None:
+def test_only_members_propose_sealing_keys() -> None:
     """Neither a new module nor a removed one does."""
-    domain = ModuleDomain().with_key()
-    assert refused(ModuleHost("blank", domain, 9), messages.MakeOffer(), NoDomain)
+    domain = ModuleDomain().install_domain_key()
+    assert is_refused(ModuleHost("blank", domain, 9), messages.MakeOffer(), NoDomain)
     _remove(domain, domain.hosts[1])
-    assert refused(domain.hosts[1], messages.MakeOffer(), NotAMember)
+    assert is_refused(domain.hosts[1], messages.MakeOffer(), NotAMember)
 
 
 def test_a_key_is_dropped_only_after_its_retirement() -> None:
     """Each member measures the time with its own clock, across restarts. Reinstating the key resets it."""
-    domain = ModuleDomain().with_key()
-    old = domain.with_retired_key()
+    domain = ModuleDomain().install_domain_key()
+    old = domain.replace_and_retire_domain_key()
     domain.clock.time -= 1
     host = domain.hosts[1]
     host.start()
-    early = domain.propose(DropDomainKey(old, domain.offers(old), ()))
-    assert refused(host, messages.PromiseSuccessor(early), TooEarly)
+    early = domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+    assert is_refused(host, messages.PromiseSuccessor(early), TooEarly)
     domain.clock.time += 1
-    assert isinstance(granted(host, messages.PromiseSuccessor(early)), messages.InstallPromiseResponse)
+    assert isinstance(expect_success(host, messages.PromiseSuccessor(early)), messages.InstallPromiseResponse)
 
 
 def test_reinstating_a_key_resets_its_retirement() -> None:
     """The earlier time does not count."""
-    domain = ModuleDomain().with_key()
-    old = domain.with_retired_key()
+    domain = ModuleDomain().install_domain_key()
+    old = domain.replace_and_retire_domain_key()
     domain.change(ReinstateDomainKey(old))
-    assert domain.with_retired_key() != old
+    assert domain.replace_and_retire_domain_key() != old
     domain.clock.time -= 1
     again = domain.state.domain_keys[1].id
-    again = domain.propose(DropDomainKey(again, domain.offers(again), ()))
-    assert refused(domain.hosts[0], messages.PromiseSuccessor(again), TooEarly)
+    again = domain.propose(DropDomainKey(again, domain.collect_proposed_sealing_keys(again), ()))
+    assert is_refused(domain.hosts[0], messages.PromiseSuccessor(again), TooEarly)
 
 
 def test_a_token_for_a_lost_sealing_key_is_not_promised() -> None:
     """A module loses its offered key if its disk is restored from a backup."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     host = domain.hosts[1]
     before = host.disk.snapshot()
-    token = dropping(domain)
+    token = make_drop_token(domain)
     state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
     state_store.offered_key = None
     state_store.create()
     host.start()
     assert before.keys() == host.disk.snapshot().keys()
-    assert refused(host, messages.PromiseSuccessor(token), OfferMissing)
+    assert is_refused(host, messages.PromiseSuccessor(token), OfferMissing)
 
 
 @pytest.mark.parametrize("write", range(1, MAX_WRITES))
 def test_a_power_cut_at_any_write_of_a_renewal_loses_nothing(write: int) -> None:
     """The module restarts with the old or the new state and one root secret, and continues."""
-    domain = ModuleDomain(seed=write).with_key()
-    token = dropping(domain)
-    promises = domain.promises(token)
+    domain = ModuleDomain(seed=write).install_domain_key()
+    token = make_drop_token(domain)
+    promises = domain.collect_install_promises(token)
     host = domain.hosts[0]
     host.disk.cut_power_at(write)
     try:
@@ -202,23 +202,23 @@ def test_a_power_cut_at_any_write_of_a_renewal_loses_nothing(write: int) -> None
     except PowerCut:
         host.start()
     assert len([name for name in host.disk.snapshot() if name.startswith("root-slot")]) == 1
-    granted(host, messages.Ingest(token, promises))
+    expect_success(host, messages.Ingest(token, promises))
     host.start()
     assert host.module.membership.installed_domain.state.dropped
     assert len(host.module.membership.installed_domain.keys) == 1
     domain.hosts[1].call(messages.Ingest(token, promises))
 
 
-def test_every_write_of_a_renewal_was_cut() -> None:
+def test_the_power_cuts_cover_every_write_of_a_renewal() -> None:
     """The test above interrupts more writes than a renewal has."""
-    domain = ModuleDomain().with_key()
-    token = dropping(domain)
-    promises = domain.promises(token)
+    domain = ModuleDomain().install_domain_key()
+    token = make_drop_token(domain)
+    promises = domain.collect_install_promises(token)
     host = domain.hosts[0]
     for write in count(1):
         host.disk.cut_power_at(write)
         try:
-            granted(host, messages.Ingest(token, promises))
+            expect_success(host, messages.Ingest(token, promises))
             break
         except PowerCut:
             host.start()
@@ -229,27 +229,27 @@ def _remove(domain: ModuleDomain, leaving: ModuleHost) -> None:
     """Remove a module and install the token there."""
     token = domain.propose(RemoveMember(leaving.member.id, lost=True))
     staying = [host for host in domain.hosts if host is not leaving]
-    promises = tuple(_promise(host, token) for host in staying)
+    promises = tuple(_request_promise(host, token) for host in staying)
     for host in domain.hosts:
-        granted(host, messages.Ingest(token, promises))
+        expect_success(host, messages.Ingest(token, promises))
     current = staying[0].module.membership.installed_domain
     domain.founded = current.state, current.hash
 
 
-def _promise(host: ModuleHost, token: bytes) -> bytes:
-    answer = granted(host, messages.PromiseSuccessor(token))
+def _request_promise(host: ModuleHost, token: bytes) -> bytes:
+    answer = expect_success(host, messages.PromiseSuccessor(token))
     assert isinstance(answer, messages.InstallPromiseResponse)
     return answer.promise
 
 
 def test_a_removed_module_destroys_its_key_and_attests() -> None:
     """It can repeat this, and join again. An active member refuses."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     leaving = domain.hosts[2]
-    assert refused(leaving, messages.AttestDestruction(), StillMember)
+    assert is_refused(leaving, messages.AttestDestruction(), StillMember)
     _remove(domain, leaving)
     before = leaving.module.identity
-    answer = granted(leaving, messages.AttestDestruction())
+    answer = expect_success(leaving, messages.AttestDestruction())
     assert isinstance(answer, messages.SealingKeyDestructionResponse)
     assert destruction.verify_destruction_attestation(domain.state.domain, answer.attestation) == (
         before.id,
@@ -261,21 +261,21 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
         before.sealing.get_secret().view[0]
     leaving.start()
     assert leaving.module.identity.sealing.public_key == after.sealing.public_key
-    granted(leaving, messages.AttestDestruction())
+    expect_success(leaving, messages.AttestDestruction())
     assert leaving.module.identity.sealing.public_key == after.sealing.public_key
     domain.hosts.remove(leaving)
     domain.change(MarkSealingKeysDestroyed(answer.attestation))
     assert [one.fate for one in domain.state.holders if one.module == before.id] == [SealingKeyStatus.DESTROYED]
     token = domain.propose(AddMember(leaving.member))
-    promises = domain.promises(token)
+    promises = domain.collect_install_promises(token)
     _catch_up(leaving, domain)
     for host in (*domain.hosts, leaving):
-        granted(host, messages.Ingest(token, promises))
-    handed = granted(
+        expect_success(host, messages.Ingest(token, promises))
+    handed = expect_success(
         domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.confirm_installed_domain_token())
     )
     assert isinstance(handed, messages.ExportedTokenKeyResponse)
-    granted(leaving, messages.ImportRandomKey(handed.sealed))
+    expect_success(leaving, messages.ImportRandomKey(handed.sealed))
     assert (
         leaving.module.membership.installed_domain.keys.keys()
         == domain.hosts[0].module.membership.installed_domain.keys.keys()
@@ -286,27 +286,27 @@ def test_a_recovery_member_attests_and_keeps_its_key() -> None:
     """As a member it needs its current key. It has destroyed all earlier ones."""
     domain = ModuleDomain()
     domain.recovery = {domain.hosts[1].name}
-    domain.with_key()
+    domain.install_domain_key()
     host = domain.hosts[1]
     before = host.module.identity
-    assert isinstance(granted(host, messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
+    assert isinstance(expect_success(host, messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
     assert host.module.identity is before
 
 
 def test_a_new_member_waits_for_the_domain_keys() -> None:
     """Without them it issues no tokens, and hands no keys over."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     host = ModuleHost("newcomer", domain, 9)
     host.pinned = domain.state.domain_id
     domain.change(AddMember(host.member))
-    granted(host, messages.AdoptGenesis(domain.genesis))
+    expect_success(host, messages.AdoptGenesis(domain.genesis))
     for token, promises in zip(domain.tokens, domain.promised, strict=True):
-        granted(host, messages.Ingest(token, promises))
-    assert refused(
+        expect_success(host, messages.Ingest(token, promises))
+    assert is_refused(
         host, messages.ExportRandomKey(domain.hosts[0].module.membership.confirm_installed_domain_token()), NotAMember
     )
-    assert refused(host, messages.Propose(domain.approved(AddDomainKey())), NoDomain)
-    assert refused(host, messages.PromiseSuccessor(domain.tokens[-1]), NotAMember)
+    assert is_refused(host, messages.Propose(domain.make_approved_request(AddDomainKey())), NoDomain)
+    assert is_refused(host, messages.PromiseSuccessor(domain.tokens[-1]), NotAMember)
 
 
 def _catch_up(host: ModuleHost, domain: ModuleDomain) -> None:
@@ -315,10 +315,10 @@ def _catch_up(host: ModuleHost, domain: ModuleDomain) -> None:
         RootSecretsInFiles(domain.hosts[1].disk, host.randomness), domain.hosts[1].disk, host.randomness
     )
     assert state_store.record is not None
-    granted(host, messages.Ingest(state_store.record.token, state_store.record.promises))
+    expect_success(host, messages.Ingest(state_store.record.token, state_store.record.promises))
 
 
-def stranger_says(domain: ModuleDomain, token: bytes) -> bytes:
+def make_non_member_confirmation(domain: ModuleDomain, token: bytes) -> bytes:
     """Return the statement of a non-member that it installed the token with this hash."""
     stranger = ModuleHost("stranger", domain, 9).module.identity
     return followed.INSTALL_CONFIRMATION_CODEC.encode(
@@ -328,21 +328,21 @@ def stranger_says(domain: ModuleDomain, token: bytes) -> bytes:
 
 def test_domain_keys_are_handed_only_to_members_with_the_same_token() -> None:
     """Non-members and outdated statements are refused."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     one, other = domain.hosts
-    assert refused(one, messages.ExportRandomKey(stranger_says(domain, domain.hash)), NotAMember)
+    assert is_refused(one, messages.ExportRandomKey(make_non_member_confirmation(domain, domain.hash)), NotAMember)
     earlier = other.module.membership.confirm_installed_domain_token()
-    granted(one, messages.ExportRandomKey(earlier))
+    expect_success(one, messages.ExportRandomKey(earlier))
     domain.change(AddDomainKey())
-    assert refused(one, messages.ExportRandomKey(earlier), NotAMember)
+    assert is_refused(one, messages.ExportRandomKey(earlier), NotAMember)
 
 
 def test_a_single_sealing_key_can_be_renewed() -> None:
     """The other members keep theirs."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     mine = domain.hosts[1].module.identity
     theirs = domain.hosts[0].module.identity
-    answer = granted(domain.hosts[1], messages.MakeOffer())
+    answer = expect_success(domain.hosts[1], messages.MakeOffer())
     assert isinstance(answer, messages.ProposedSealingKeyResponse)
     domain.change(RenewSealingKey(answer.offer))
     assert domain.hosts[0].module.identity.sealing is theirs.sealing
@@ -355,243 +355,245 @@ def test_a_recovery_member_serves_no_requests() -> None:
     """It has the domain keys only to issue a token for recovery."""
     domain = ModuleDomain()
     domain.recovery = {domain.hosts[1].name}
-    domain.with_key()
+    domain.install_domain_key()
     host = domain.hosts[1]
     assert domain.state.members_by_id[host.module.identity.id].role is MemberRole.RECOVERY
     assert host.module.membership.installed_domain.keys
     with pytest.raises(AssertionError, match=f"number={NoDomain.number}"):
-        domain.session("front-end", 1)
+        domain.negotiate_session("front-end", 1)
 
 
-def abandoned(domain: ModuleDomain, token: bytes, *lost: bytes) -> bytes:
+def make_abandon_request(domain: ModuleDomain, token: bytes, *lost: bytes) -> bytes:
     """Return the quorum's request to abandon a token."""
-    return domain.approved(AbandonPendingDomainToken(domain_token.hash_token(token), tuple(sorted(lost))))
+    return domain.make_approved_request(AbandonPendingDomainToken(domain_token.hash_token(token), tuple(sorted(lost))))
 
 
-def released(host: ModuleHost, request: bytes) -> bytes:
+def request_abandon_confirmation(host: ModuleHost, request: bytes) -> bytes:
     """Return the module's release."""
-    answer = granted(host, messages.ReleaseSuccessor(request))
+    answer = expect_success(host, messages.ReleaseSuccessor(request))
     assert isinstance(answer, messages.AbandonConfirmationResponse)
     return answer.release
 
 
-def rivals(domain: ModuleDomain) -> tuple[bytes, bytes]:
+def make_competing_tokens(domain: ModuleDomain) -> tuple[bytes, bytes]:
     """Return two successors of the same token."""
     return domain.propose(AddDomainKey()), domain.propose(AddDomainKey())
 
 
-def test_one_release_frees_the_others_from_their_promise() -> None:
+def test_one_abandon_confirmation_frees_the_others_from_their_promise() -> None:
     """If its member had not promised the token, nobody can install it."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     one, other = domain.hosts
-    first, second = rivals(domain)
-    _promise(one, first)
-    request = abandoned(domain, first)
-    assert refused(
+    first, second = make_competing_tokens(domain)
+    _request_promise(one, first)
+    request = make_abandon_request(domain, first)
+    assert is_refused(
         one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, ())), PromiseBroken
     )
-    mine = released(one, request)
+    mine = request_abandon_confirmation(one, request)
     assert release.CODEC.decode(mine).had_promised
-    assert refused(
+    assert is_refused(
         one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, (mine,))), PromiseBroken
     )
-    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (released(other, request),))
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (request_abandon_confirmation(other, request),))
     assert isinstance(
-        granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.InstallPromiseResponse
+        expect_success(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.InstallPromiseResponse
     )
     one.start()
     for host in domain.hosts:
-        assert refused(host, messages.PromiseSuccessor(first), Abandoned)
+        assert is_refused(host, messages.PromiseSuccessor(first), Abandoned)
     domain.install(second)
 
 
 def test_an_abandoned_token_is_never_promised_again() -> None:
     """Not even after its rival is abandoned as well."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     one, other = domain.hosts
-    first, second = rivals(domain)
-    _promise(one, first)
+    first, second = make_competing_tokens(domain)
+    _request_promise(one, first)
     abandonment_proofs = []
     for token in (first, second):
-        request = abandoned(domain, token)
-        abandonment_proofs.append(ProofOfAbandonedDomainToken(token, request, (released(other, request),)))
-    granted(one, messages.PromiseSuccessor(second, abandonment_proofs[0]))
-    assert refused(one, messages.PromiseSuccessor(first, abandonment_proofs[1]), Abandoned)
+        request = make_abandon_request(domain, token)
+        abandonment_proofs.append(
+            ProofOfAbandonedDomainToken(token, request, (request_abandon_confirmation(other, request),))
+        )
+    expect_success(one, messages.PromiseSuccessor(second, abandonment_proofs[0]))
+    assert is_refused(one, messages.PromiseSuccessor(first, abandonment_proofs[1]), Abandoned)
 
 
-def test_when_all_had_promised_all_must_release() -> None:
+def test_all_must_confirm_the_abandonment_if_all_had_promised() -> None:
     """Each confirms that it did not install the token, and never does afterwards."""
-    domain = ModuleDomain().with_key()
-    first, second = rivals(domain)
-    promises = domain.promises(first)
-    request = abandoned(domain, first)
-    releases = tuple(released(host, request) for host in domain.hosts)
+    domain = ModuleDomain().install_domain_key()
+    first, second = make_competing_tokens(domain)
+    promises = domain.collect_install_promises(first)
+    request = make_abandon_request(domain, first)
+    releases = tuple(request_abandon_confirmation(host, request) for host in domain.hosts)
     for host in domain.hosts:
         host.start()
-        assert released(host, request) in releases
-        assert refused(host, messages.Ingest(first, promises), Abandoned)
-        assert refused(
+        assert request_abandon_confirmation(host, request) in releases
+        assert is_refused(host, messages.Ingest(first, promises), Abandoned)
+        assert is_refused(
             host,
             messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases[:1])),
             PromiseBroken,
         )
-        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
-        assert refused(host, messages.Ingest(first, promises), PromiseBroken)
+        expect_success(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
+        assert is_refused(host, messages.Ingest(first, promises), PromiseBroken)
     domain.install(second)
 
 
-def test_a_recovery_member_need_not_release() -> None:
+def test_a_recovery_member_need_not_confirm_an_abandonment() -> None:
     """It is offline, so a token can be abandoned without it."""
     domain = ModuleDomain(3)
     domain.recovery.add("module-3")
-    domain.with_key()
-    first, second = rivals(domain)
-    domain.promises(first)
-    request = abandoned(domain, first)
+    domain.install_domain_key()
+    first, second = make_competing_tokens(domain)
+    domain.collect_install_promises(first)
+    request = make_abandon_request(domain, first)
     active = domain.hosts[:2]
-    releases = tuple(released(host, request) for host in active)
+    releases = tuple(request_abandon_confirmation(host, request) for host in active)
     for host in active:
-        assert refused(
+        assert is_refused(
             host,
             messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases[:1])),
             PromiseBroken,
         )
-        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
+        expect_success(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
 
 
-def test_a_lost_member_need_not_release() -> None:
+def test_a_lost_member_need_not_confirm_an_abandonment() -> None:
     """The quorum takes responsibility that it never installs the token."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     *others, lost = domain.hosts
-    first, second = rivals(domain)
-    domain.promises(first)
-    request = abandoned(domain, first, lost.member.id)
-    releases = tuple(released(host, request) for host in others)
+    first, second = make_competing_tokens(domain)
+    domain.collect_install_promises(first)
+    request = make_abandon_request(domain, first, lost.member.id)
+    releases = tuple(request_abandon_confirmation(host, request) for host in others)
     for host in others:
-        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
+        expect_success(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
 
 
-def test_releases_for_another_request_do_not_count() -> None:
+def test_abandon_confirmations_for_another_request_do_not_count() -> None:
     """A member that released while no member was lost still follows one that a later request declares lost."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     *others, lost = domain.hosts
-    first, second = rivals(domain)
-    domain.promises(first)
-    releases = tuple(released(host, abandoned(domain, first)) for host in others)
-    request = abandoned(domain, first, lost.member.id)
-    assert refused(
+    first, second = make_competing_tokens(domain)
+    domain.collect_install_promises(first)
+    releases = tuple(request_abandon_confirmation(host, make_abandon_request(domain, first)) for host in others)
+    request = make_abandon_request(domain, first, lost.member.id)
+    assert is_refused(
         others[0],
         messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)),
         StateMismatch,
     )
 
 
-def test_abandoning_one_token_does_not_free_from_another() -> None:
+def test_abandoning_one_token_does_not_cancel_the_promise_for_another() -> None:
     """Each promise needs its own proof."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     one, other = domain.hosts
-    first, second = rivals(domain)
-    _promise(one, first)
-    request = abandoned(domain, second)
-    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (released(other, request),))
-    assert refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
+    first, second = make_competing_tokens(domain)
+    _request_promise(one, first)
+    request = make_abandon_request(domain, second)
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (request_abandon_confirmation(other, request),))
+    assert is_refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
 
 
-def test_a_release_of_a_non_member_does_not_count() -> None:
+def test_an_abandon_confirmation_of_a_non_member_does_not_count() -> None:
     """It proves nothing."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     one, other = domain.hosts
-    first, second = rivals(domain)
-    request = abandoned(domain, first)
-    asked = release.CODEC.decode(released(other, request)).abandonment
+    first, second = make_competing_tokens(domain)
+    request = make_abandon_request(domain, first)
+    asked = release.CODEC.decode(request_abandon_confirmation(other, request)).abandonment
     stranger = ModuleHost("stranger", domain, 9).module.identity
     word = release.sign_consent_to_abandon_domain_token(
         domain.state.domain, domain.hash, asked, stranger.id, stranger.signing, had_promised=False
     )
     abandonment_proof = ProofOfAbandonedDomainToken(first, request, (release.CODEC.encode(word),))
-    assert refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
+    assert is_refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
 
 
-def test_a_released_token_that_was_installed_is_followed() -> None:
+def test_a_token_installed_elsewhere_is_accepted_despite_an_abandon_confirmation() -> None:
     """A member with the token never releases it, so its statement proves that the token was not abandoned.
 
     This does not hold for members that were declared lost.
     """
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     one, two, three = domain.hosts
-    first, _ = rivals(domain)
-    promises = domain.promises(first)
-    answer = granted(three, messages.Ingest(first, promises))
+    first, _ = make_competing_tokens(domain)
+    promises = domain.collect_install_promises(first)
+    answer = expect_success(three, messages.Ingest(first, promises))
     assert isinstance(answer, messages.InstallationResponse)
-    request = abandoned(domain, first)
-    assert refused(three, messages.ReleaseSuccessor(request), WrongPredecessor)
-    released(one, request)
-    released(two, abandoned(domain, first, three.member.id))
+    request = make_abandon_request(domain, first)
+    assert is_refused(three, messages.ReleaseSuccessor(request), WrongPredecessor)
+    request_abandon_confirmation(one, request)
+    request_abandon_confirmation(two, make_abandon_request(domain, first, three.member.id))
     for statement in (
         b"",
         two.module.membership.confirm_installed_domain_token(),
-        stranger_says(domain, domain_token.hash_token(first)),
+        make_non_member_confirmation(domain, domain_token.hash_token(first)),
     ):
-        assert refused(one, messages.Ingest(first, promises, statement), Abandoned)
-    assert refused(two, messages.Ingest(first, promises, answer.statement), Abandoned)
-    granted(one, messages.Ingest(first, promises, answer.statement))
-    own = granted(one, messages.Ingest(first, promises))
+        assert is_refused(one, messages.Ingest(first, promises, statement), Abandoned)
+    assert is_refused(two, messages.Ingest(first, promises, answer.statement), Abandoned)
+    expect_success(one, messages.Ingest(first, promises, answer.statement))
+    own = expect_success(one, messages.Ingest(first, promises))
     assert isinstance(own, messages.InstallationResponse)
-    granted(two, messages.Ingest(first, promises, own.statement))
+    expect_success(two, messages.Ingest(first, promises, own.statement))
 
 
 def test_only_a_quorum_abandons_a_token() -> None:
     """Too few signatures, or a request for something else, have no effect."""
-    domain = ModuleDomain().with_key()
+    domain = ModuleDomain().install_domain_key()
     host = domain.hosts[0]
     token = domain.propose(AddDomainKey())
-    _promise(host, token)
-    assert refused(host, messages.ReleaseSuccessor(domain.approved(AddDomainKey())), StateMismatch)
-    assert refused(host, messages.ReleaseSuccessor(_unsigned(domain, token)), QuorumNotMet)
+    _request_promise(host, token)
+    assert is_refused(host, messages.ReleaseSuccessor(domain.make_approved_request(AddDomainKey())), StateMismatch)
+    assert is_refused(host, messages.ReleaseSuccessor(_make_unsigned_abandon_request(domain, token)), QuorumNotMet)
 
 
-def _unsigned(domain: ModuleDomain, token: bytes) -> bytes:
-    approved = APPROVED_REQUEST_CODEC.decode(abandoned(domain, token))
+def _make_unsigned_abandon_request(domain: ModuleDomain, token: bytes) -> bytes:
+    approved = APPROVED_REQUEST_CODEC.decode(make_abandon_request(domain, token))
     return APPROVED_REQUEST_CODEC.encode(ApprovedRequest(approved.request, ()))
 
 
 def test_a_majority_can_remove_a_member() -> None:
     """Of two members, one can remove the other only if the quorum declares it lost."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     one, two, three = domain.hosts
     token = domain.propose(RemoveMember(three.member.id))
-    promises = (_promise(one, token), _promise(two, token))
-    granted(three, messages.Ingest(token, promises))
+    promises = (_request_promise(one, token), _request_promise(two, token))
+    expect_success(three, messages.Ingest(token, promises))
     assert not three.module.membership.installed_domain.keys
-    pair = ModuleDomain(2).with_key()
+    pair = ModuleDomain(2).install_domain_key()
     first, second = pair.hosts
     token = pair.propose(RemoveMember(second.member.id))
-    mine = _promise(first, token)
+    mine = _request_promise(first, token)
     answer = first.call(messages.Ingest(token, (mine,)))
     assert isinstance(answer, ErrorResponse)
-    granted(first, messages.Ingest(token, (mine, _promise(second, token))))
+    expect_success(first, messages.Ingest(token, (mine, _request_promise(second, token))))
 
 
 def test_a_removed_member_installs_its_removal() -> None:
     """Although it promised another token: its promise was not needed."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     one, two, three = domain.hosts
-    _promise(three, domain.propose(AddDomainKey()))
+    _request_promise(three, domain.propose(AddDomainKey()))
     token = domain.propose(RemoveMember(three.member.id))
-    promises = (_promise(one, token), _promise(two, token))
-    granted(three, messages.Ingest(token, promises))
+    promises = (_request_promise(one, token), _request_promise(two, token))
+    expect_success(three, messages.Ingest(token, promises))
     assert not three.module.membership.installed_domain.keys
 
 
 def test_a_member_that_was_declared_lost_refuses_an_abandoned_token() -> None:
     """Nothing else would prevent it, since neither its promise nor its release was needed."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     one, two, three = domain.hosts
     removal, other = domain.propose(RemoveMember(three.member.id)), domain.propose(AddDomainKey())
-    promises = (_promise(one, removal), _promise(two, removal))
-    request = abandoned(domain, removal, three.member.id)
+    promises = (_request_promise(one, removal), _request_promise(two, removal))
+    request = make_abandon_request(domain, removal, three.member.id)
     abandonment_proof = ProofOfAbandonedDomainToken(
-        removal, request, tuple(released(host, request) for host in (one, two))
+        removal, request, tuple(request_abandon_confirmation(host, request) for host in (one, two))
     )
-    granted(three, messages.PromiseSuccessor(other, abandonment_proof))
-    assert refused(three, messages.Ingest(removal, promises), Abandoned)
+    expect_success(three, messages.PromiseSuccessor(other, abandonment_proof))
+    assert is_refused(three, messages.Ingest(removal, promises), Abandoned)

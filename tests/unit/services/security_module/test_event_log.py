@@ -17,21 +17,21 @@ class FullDisk:
 
 def test_a_full_event_log_does_not_stop_the_module() -> None:
     """It answers this request and the next ones."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     host = domain.hosts[0]
     vars(host.module.executor)["_event_log"] = EventLog(FullDisk(), domain.clock)
     front_end = FrontEnd(domain)
     key = front_end.create()
     request = {"KeyId": key, "Plaintext": "AAAA"}
-    assert front_end.single("Encrypt", json.dumps(request).encode()).code == "KMSInternalException"
-    assert front_end.answer("Encrypt", request, front_end.records[key])["KeyId"].endswith(key)
+    assert front_end.submit_one("Encrypt", json.dumps(request).encode()).code == "KMSInternalException"
+    assert front_end.call_successfully("Encrypt", request, front_end.records[key])["KeyId"].endswith(key)
 
 
 def test_repeated_refusals_are_logged_once() -> None:
     """Front ends try to negotiate a session several times a second."""
-    domain = ModuleDomain(2).with_key()
+    domain = ModuleDomain(2).install_domain_key()
     waiting = ModuleHost("module-3", domain, 1)
     for _ in range(20):
         answer = waiting.call(messages.Negotiate(b"hello"))
         assert isinstance(answer, messages.ErrorResponse)
-    assert len(waiting.event_log.events("call refused")) == 1
+    assert len(waiting.event_log.find_events("call refused")) == 1

@@ -67,15 +67,17 @@ AUDITORS = ("dan", "eve")
 SIGNERS = (*OFFICERS, *AUDITORS)
 SUBSETS = [frozenset(one) for one in chain.from_iterable(combinations(SIGNERS, size) for size in range(6))]
 REMOVED, STRANGER = "removed", "stranger"
-DAMAGED = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
-FOLLOWED = messages.DomainTokenResponse | messages.AbandonConfirmationResponse | messages.DiscardDamageResponse
+DAMAGED_KEY = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
+SUCCESS_RESPONSE_TYPES = (
+    messages.DomainTokenResponse | messages.AbandonConfirmationResponse | messages.DiscardDamageResponse
+)
 
 
-class Commanded:
+class GovernedDomain:
     """A domain with three members, one removed module and three domain keys, governed by officers and auditors."""
 
     def __init__(self) -> None:
-        self.domain = domain = ModuleDomain(4).with_key()
+        self.domain = domain = ModuleDomain(4).install_domain_key()
         for name in (*SIGNERS[1:], REMOVED, STRANGER):
             key = OperatorKey.generate(domain.randomness, name)
             domain.keys[name] = key
@@ -86,30 +88,31 @@ class Commanded:
         self.left = domain.hosts[-1]
         domain.change(AddDomainKey())
         domain.change(AddDomainKey())
-        domain.change(RetireDomainKey(self.key(0)))
-        self._leave()
+        domain.change(RetireDomainKey(self.get_domain_key(0)))
+        self._remove_member()
         self.newcomer = ModuleHost("newcomer", domain, 11).member
         self.link = Operator.from_public_key("host-b", domain.keys[STRANGER].public_key, frozenset({Permission.LINK}))
         self.change_rules()
-        self.renewal = domain.offers()[0]
-        self.offers = domain.offers(self.key(0))
+        self.renewal = domain.collect_proposed_sealing_keys()[0]
+        self.offers = domain.collect_proposed_sealing_keys(self.get_domain_key(0))
         attested = self.left.call(messages.AttestDestruction())
         assert isinstance(attested, messages.SealingKeyDestructionResponse)
         self.attestation = attested.attestation
 
-    def key(self, number: int) -> DomainKeyId:
+    def get_domain_key(self, number: int) -> DomainKeyId:
         """Return a domain key, the oldest first."""
         return DomainKeyId(self.domain.state.domain_keys[number].id)
 
-    def k_of(self, count: int, names: Iterable[str]) -> OperatorThreshold:
+    def make_threshold(self, count: int, names: Iterable[str]) -> OperatorThreshold:
         """Return a rule."""
         return OperatorThreshold(count, tuple(sorted(self.domain.operators[name].id for name in names)))
 
-    def rules(self, routine: int) -> QuorumRules:
+    def make_rules(self, routine: int) -> QuorumRules:
         """Return a nested constitutional rule, and a count of officers for each routine change."""
-        constitution = RuleThreshold(2, (self.k_of(2, OFFICERS), self.k_of(1, AUDITORS)))
+        constitution = RuleThreshold(2, (self.make_threshold(2, OFFICERS), self.make_threshold(1, AUDITORS)))
         own = tuple(
-            KeyRotationQuorumRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(KEY_ROTATION_REQUEST_KINDS)
+            KeyRotationQuorumRule(kind, self.make_threshold(routine, OFFICERS))
+            for kind in sorted(KEY_ROTATION_REQUEST_KINDS)
         )
         return QuorumRules(constitution, own)
 
@@ -117,20 +120,22 @@ class Commanded:
         """Install these rules. The governors before and after the change sign."""
         host = self.domain.hosts[0]
         proposed = host.call(
-            messages.Propose(self.domain.approved(ReplaceQuorumRules(self.rules(1)), "officer", "ben", "dan"))
+            messages.Propose(
+                self.domain.make_approved_request(ReplaceQuorumRules(self.make_rules(1)), "officer", "ben", "dan")
+            )
         )
         assert isinstance(proposed, messages.DomainTokenResponse)
         self.domain.install(proposed.token)
 
-    def _leave(self) -> None:
+    def _remove_member(self) -> None:
         domain = self.domain
         token = domain.propose(RemoveMember(self.left.module.identity.id))
         domain.hosts.remove(self.left)
-        promises = domain.promises(token)
+        promises = domain.collect_install_promises(token)
         assert isinstance(self.left.call(messages.Ingest(token, promises)), messages.InstallationResponse)
         domain.install(token)
 
-    def request(self, change: DomainChange, **changed: object) -> bytes:
+    def make_request(self, change: DomainChange, **changed: object) -> bytes:
         """Return a change request."""
         state = self.domain.state
         fields = {
@@ -142,7 +147,7 @@ class Commanded:
         }
         return change_request.CODEC.encode(ChangeRequest(**fields | changed))  # type: ignore[arg-type]
 
-    def answer(self, request: bytes, *signers: str, signed: bytes | None = None) -> Response:
+    def submit_request(self, request: bytes, *signers: str, signed: bytes | None = None) -> Response:
         """Return the module's answer to a request with these signatures.
 
         ``signed`` is the request that they cover, if it is another one.
@@ -156,22 +161,22 @@ class Commanded:
         if isinstance(change, AbandonPendingDomainToken):
             ask = messages.ReleaseSuccessor(approved)
         elif isinstance(change, DiscardDamagedKeys):
-            ask = messages.DiscardDamage(approved, DAMAGED.key, KeyRecord(b"", {}, {}))
+            ask = messages.DiscardDamage(approved, DAMAGED_KEY.key, KeyRecord(b"", {}, {}))
         return self.domain.hosts[0].call(ask)
 
 
-COMMANDS: dict[RequestKind, Callable[[Commanded], DomainChange]] = {
+COMMANDS: dict[RequestKind, Callable[[GovernedDomain], DomainChange]] = {
     RequestKind.ADD_DOMAIN_KEY: lambda _: AddDomainKey(),
     RequestKind.ADD_MEMBER: lambda one: AddMember(one.newcomer),
     RequestKind.REMOVE_MEMBER: lambda one: RemoveMember(one.domain.hosts[1].module.identity.id),
     RequestKind.ADD_OPERATOR: lambda one: AddOperator(one.domain.operators[STRANGER]),
     RequestKind.REMOVE_OPERATOR: lambda one: RemoveOperator(one.domain.operators["carrier"].id),
-    RequestKind.CHANGE_RULES: lambda one: ReplaceQuorumRules(one.rules(2)),
-    RequestKind.RETIRE_DOMAIN_KEY: lambda one: RetireDomainKey(one.key(1)),
-    RequestKind.DROP_DOMAIN_KEY: lambda one: DropDomainKey(one.key(0), one.offers, ()),
+    RequestKind.CHANGE_RULES: lambda one: ReplaceQuorumRules(one.make_rules(2)),
+    RequestKind.RETIRE_DOMAIN_KEY: lambda one: RetireDomainKey(one.get_domain_key(1)),
+    RequestKind.DROP_DOMAIN_KEY: lambda one: DropDomainKey(one.get_domain_key(0), one.offers, ()),
     RequestKind.ABANDON: lambda _: AbandonPendingDomainToken(domain_token.hash_token(b"a token"), ()),
     RequestKind.RECOVER: lambda one: RecoverDomain(one.domain.state.members[:2]),
-    RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.key(0)),
+    RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.get_domain_key(0)),
     RequestKind.RENEW_HOLDER: lambda one: RenewSealingKey(one.renewal),
     RequestKind.RECORD_DESTRUCTION: lambda one: MarkSealingKeysDestroyed(one.attestation),
     RequestKind.CHANGE_PARAMETERS: lambda _: ChangeParameters(DomainSettings(1)),
@@ -184,19 +189,19 @@ COMMANDS: dict[RequestKind, Callable[[Commanded], DomainChange]] = {
     RequestKind.REMOVE_HOST: lambda one: RemoveHost(
         (one.domain.hosts[1].module.identity.id,), (one.domain.operators["carrier"].id,)
     ),
-    RequestKind.DISCARD_DAMAGED: lambda _: DiscardDamagedKeys((DAMAGED,)),
+    RequestKind.DISCARD_DAMAGED: lambda _: DiscardDamagedKeys((DAMAGED_KEY,)),
 }
-SEVERAL = ("officer", "ben", "dan")
+SUFFICIENT_SIGNERS = ("officer", "ben", "dan")
 """Enough for every kind."""
 
 
 @cache
-def commanded() -> Commanded:
+def get_shared_domain() -> GovernedDomain:
     """The domain, shared by tests that do not change it."""
-    return Commanded()
+    return GovernedDomain()
 
 
-def suffices(kind: RequestKind, signers: frozenset[str]) -> bool:
+def is_quorum_met(kind: RequestKind, signers: frozenset[str]) -> bool:
     """Whether these signers suffice, calculated independently of the code under test."""
     officers, auditors = len(signers & set(OFFICERS)), len(signers & set(AUDITORS))
     return officers >= 1 if kind in KEY_ROTATION_REQUEST_KINDS else officers >= 2 and auditors >= 1
@@ -210,54 +215,66 @@ def test_every_kind_of_change_is_tested() -> None:
 @pytest.mark.parametrize("kind", RequestKind, ids=lambda kind: kind.name)
 def test_exactly_the_sufficient_sets_of_signers_are_accepted(kind: RequestKind) -> None:
     """Of all 32 sets."""
-    domain = commanded()
-    request = domain.request(COMMANDS[kind](domain))
+    domain = get_shared_domain()
+    request = domain.make_request(COMMANDS[kind](domain))
     for signers in SUBSETS:
-        answer = domain.answer(request, *sorted(signers))
-        if suffices(kind, signers):
-            assert isinstance(answer, FOLLOWED), (signers, answer)
+        answer = domain.submit_request(request, *sorted(signers))
+        if is_quorum_met(kind, signers):
+            assert isinstance(answer, SUCCESS_RESPONSE_TYPES), (signers, answer)
         else:
             assert isinstance(answer, ErrorResponse), signers
             assert answer.number == QuorumNotMet.number, signers
 
 
-WRONG: dict[str, tuple[type[Refusal], Callable[[Commanded, DomainChange], Response]]] = {
-    "nobody signed": (QuorumNotMet, lambda one, change: one.answer(one.request(change))),
-    "one auditor signed five times": (QuorumNotMet, lambda one, change: one.answer(one.request(change), *["dan"] * 5)),
-    "a stranger signed too": (UnknownOperator, lambda one, change: one.answer(one.request(change), *SEVERAL, STRANGER)),
+INVALID_SIGNATURES: dict[str, tuple[type[Refusal], Callable[[GovernedDomain, DomainChange], Response]]] = {
+    "nobody signed": (QuorumNotMet, lambda one, change: one.submit_request(one.make_request(change))),
+    "one auditor signed five times": (
+        QuorumNotMet,
+        lambda one, change: one.submit_request(one.make_request(change), *["dan"] * 5),
+    ),
+    "a stranger signed too": (
+        UnknownOperator,
+        lambda one, change: one.submit_request(one.make_request(change), *SUFFICIENT_SIGNERS, STRANGER),
+    ),
     "a removed operator signed too": (
         RemovedOperator,
-        lambda one, change: one.answer(one.request(change), *SEVERAL, REMOVED),
+        lambda one, change: one.submit_request(one.make_request(change), *SUFFICIENT_SIGNERS, REMOVED),
     ),
     "a front end signed too": (
         NotPermitted,
-        lambda one, change: one.answer(one.request(change), *SEVERAL, "front-end"),
+        lambda one, change: one.submit_request(one.make_request(change), *SUFFICIENT_SIGNERS, "front-end"),
     ),
     "expired": (
         RequestExpired,
-        lambda one, change: one.answer(one.request(change, expires=one.domain.clock.now() - 1), *SEVERAL),
+        lambda one, change: one.submit_request(
+            one.make_request(change, expires=one.domain.clock.now() - 1), *SUFFICIENT_SIGNERS
+        ),
     ),
     "for another domain": (
         WrongDomain,
-        lambda one, change: one.answer(one.request(change, domain=bytes(32)), *SEVERAL),
+        lambda one, change: one.submit_request(one.make_request(change, domain=bytes(32)), *SUFFICIENT_SIGNERS),
     ),
     "for an earlier state": (
         WrongPredecessor,
-        lambda one, change: one.answer(one.request(change, predecessor=one.domain.state.domain), *SEVERAL),
+        lambda one, change: one.submit_request(
+            one.make_request(change, predecessor=one.domain.state.domain), *SUFFICIENT_SIGNERS
+        ),
     ),
     "signatures of another request": (
         SignatureError,
-        lambda one, change: one.answer(one.request(change), *SEVERAL, signed=one.request(change, nonce=b"n" * 16)),
+        lambda one, change: one.submit_request(
+            one.make_request(change), *SUFFICIENT_SIGNERS, signed=one.make_request(change, nonce=b"n" * 16)
+        ),
     ),
 }
 
 
 @pytest.mark.parametrize("kind", RequestKind, ids=lambda kind: kind.name)
-@pytest.mark.parametrize("name", WRONG)
+@pytest.mark.parametrize("name", INVALID_SIGNATURES)
 def test_a_wrong_signature_invalidates_a_request(kind: RequestKind, name: str) -> None:
     """However many others are valid."""
-    domain = commanded()
-    error, ask = WRONG[name]
+    domain = get_shared_domain()
+    error, ask = INVALID_SIGNATURES[name]
     answer = ask(domain, COMMANDS[kind](domain))
     assert isinstance(answer, ErrorResponse)
     assert answer.number == error.number, answer
@@ -265,17 +282,17 @@ def test_a_wrong_signature_invalidates_a_request(kind: RequestKind, name: str) -
 
 def test_a_duplicate_signature_counts_once() -> None:
     """It does not invalidate the request."""
-    domain = commanded()
-    request = domain.request(AddOperator(domain.domain.operators[STRANGER]))
-    assert isinstance(domain.answer(request, *SEVERAL, "ben"), messages.DomainTokenResponse)
-    short = domain.answer(request, "ben", "ben", "dan")
+    domain = get_shared_domain()
+    request = domain.make_request(AddOperator(domain.domain.operators[STRANGER]))
+    assert isinstance(domain.submit_request(request, *SUFFICIENT_SIGNERS, "ben"), messages.DomainTokenResponse)
+    short = domain.submit_request(request, "ben", "ben", "dan")
     assert isinstance(short, ErrorResponse)
     assert short.number == QuorumNotMet.number
 
 
 def test_a_module_accepts_only_the_next_version() -> None:
     """From version 192427 it issues 192428, and refuses 192427 and lower."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     host = domain.hosts[0]
     installed = host.module.membership
     at = msgspec.structs.replace(

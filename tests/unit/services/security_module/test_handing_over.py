@@ -14,7 +14,7 @@ from tests.simulators.attacker import Attacker
 from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 
 
-class HandingOver(CopiedDomain):
+class HandoverScenario(CopiedDomain):
     """The owner of one key takes it over."""
 
     def hand_over(self) -> bytes:
@@ -31,9 +31,9 @@ class HandingOver(CopiedDomain):
         self.rotate()
         self.drop(before)
 
-    def opened(self, *sealed_keys: bytes) -> bytes | None:
+    def decrypt_as_attacker(self, *sealed_keys: bytes) -> bytes | None:
         """Return what an attacker decrypts with all copies, and with these sealed keys."""
-        attacker: Attacker = self.attacker()
+        attacker: Attacker = self.make_attacker()
         account, region = "111122223333", self.domain.region
         for sealed_key in sealed_keys:
             for version in SEALED_KEY_CODEC.decode(sealed_key).versions:
@@ -42,21 +42,21 @@ class HandingOver(CopiedDomain):
                 )  # type: ignore[arg-type]
                 attacker.locked.add((self.closed, binding, version.sealed))
         attacker.attack()
-        assert attacker.decrypts(self.ciphertexts[self.kept]) == SECRET_PLAINTEXT
-        return attacker.decrypts(self.ciphertexts[self.closed])
+        assert attacker.try_decrypt(self.ciphertexts[self.kept]) == SECRET_PLAINTEXT
+        return attacker.try_decrypt(self.ciphertexts[self.closed])
 
 
 def test_the_service_and_the_owner_each_have_a_half() -> None:
     """Once the owner has confirmed, and the domain keys of that time are dropped. Both halves together are the key."""
-    life = HandingOver()
+    life = HandoverScenario()
     sealed_key = life.hand_over()
     life.renew()
-    assert life.opened() == SECRET_PLAINTEXT
+    assert life.decrypt_as_attacker() == SECRET_PLAINTEXT
     life.confirm(sealed_key)
-    assert life.opened() == SECRET_PLAINTEXT
+    assert life.decrypt_as_attacker() == SECRET_PLAINTEXT
     life.renew()
-    assert life.opened() is None
-    assert life.opened(sealed_key) == SECRET_PLAINTEXT
+    assert life.decrypt_as_attacker() is None
+    assert life.decrypt_as_attacker(sealed_key) == SECRET_PLAINTEXT
     thief = Attacker()
     thief.take_records(life.records)
     thief.attack()

@@ -38,17 +38,17 @@ from keystead.primitives import private_keys
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import ProtectedMemoryArena, get_arena
 from keystead.services.security_module.vault.vault import DomainVault, parse_imported_material
-from tests.simulators.fixed_rsa_keys import private_key
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key
 from tests.simulators.key_import import HYBRID_256, OAEP_256, wrap_key_material
 from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
-FIRST = b"the first material of the key..."
-SECOND = b"the second material of the key.."
-PLAIN = b64encode(b"attack at dawn").decode()
-DAY = 86_400_000
-FOREVER: dict[str, Any] = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-TO_COME: dict[str, Any] = {"ValidTo": (DEFAULT_TIME_MS + DAY) / 1000}
+FIRST_MATERIAL = b"the first material of the key..."
+SECOND_MATERIAL = b"the second material of the key.."
+PLAINTEXT = b64encode(b"attack at dawn").decode()
+DAY_MS = 86_400_000
+NO_EXPIRY: dict[str, Any] = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
+EXPIRY_IN_ONE_DAY: dict[str, Any] = {"ValidTo": (DEFAULT_TIME_MS + DAY_MS) / 1000}
 
 
 @sequence
@@ -83,29 +83,29 @@ class PrivateKeyInfo:
     key: bytes
 
 
-class Importing:
+class ImportScenario:
     """A domain with two modules, a front end at each, one repository, and a key without material."""
 
     def __init__(self, seed: int = 0) -> None:
-        self.domain = ModuleDomain(2, seed).with_key()
-        self.sit()
-        created = self.front_ends[0].answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
+        self.domain = ModuleDomain(2, seed).install_domain_key()
+        self.connect_front_ends()
+        created = self.front_ends[0].call_successfully("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
         self.key = KeyId(created["KeyMetadata"]["KeyId"])
 
-    def sit(self, records: dict[KeyId, KeyRecord] | None = None) -> None:
+    def connect_front_ends(self, records: dict[KeyId, KeyRecord] | None = None) -> None:
         """Attach a front end to each module, with new sessions."""
         self.front_ends = [FrontEnd(self.domain, number) for number in (0, 1)]
         self.front_ends[0].records = self.front_ends[1].records = records if records is not None else {}
 
-    def pass_by(self, time: int) -> None:
+    def advance_clock(self, time: int) -> None:
         """Advance the clock."""
         self.domain.clock.time += time
-        self.sit(self.front_ends[0].records)
+        self.connect_front_ends(self.front_ends[0].records)
 
     def change(self, asked: Any) -> None:
         """Change the domain."""
         self.domain.change(asked)
-        self.sit(self.front_ends[0].records)
+        self.connect_front_ends(self.front_ends[0].records)
 
     @property
     def record(self) -> KeyRecord:
@@ -117,47 +117,53 @@ class Importing:
         """The first module's vault."""
         return self.domain.hosts[0].module.vault
 
-    def key_metadata(self) -> KeyMetadata:
+    def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
         return decode_metadata(self.vault.open_metadata(self.record.head))
 
-    def single(self, operation: str, members: dict[str, Any], host: int = 0) -> WorkItemResult:
+    def try_execute(self, operation: str, members: dict[str, Any], host: int = 0) -> WorkItemResult:
         """Perform an operation on the key at one module."""
-        return self.front_ends[host].single(operation, json.dumps({"KeyId": self.key} | members).encode(), self.record)
+        return self.front_ends[host].submit_one(
+            operation, json.dumps({"KeyId": self.key} | members).encode(), self.record
+        )
 
-    def answer(self, operation: str, members: dict[str, Any], host: int = 0) -> dict[str, Any]:
+    def execute(self, operation: str, members: dict[str, Any], host: int = 0) -> dict[str, Any]:
         """Perform an operation that must succeed."""
-        outcome = self.single(operation, members, host)
+        outcome = self.try_execute(operation, members, host)
         assert outcome.code == "", (outcome.code, outcome.message)
         told: dict[str, Any] = json.loads(bytes(outcome.body) or b"{}")
         return told
 
-    def wrapped(self, material: bytes = FIRST, algorithm: str = OAEP_256, host: int = 0) -> dict[str, Any]:
+    def wrap_material(
+        self, material: bytes = FIRST_MATERIAL, algorithm: str = OAEP_256, host: int = 0
+    ) -> dict[str, Any]:
         """Return material that is wrapped with one module's parameters."""
         asked = {"WrappingAlgorithm": algorithm, "WrappingKeySpec": "RSA_2048"}
-        given = self.answer("GetParametersForImport", asked, host)
+        given = self.execute("GetParametersForImport", asked, host)
         sent = wrap_key_material(b64decode(given["PublicKey"]), algorithm, material)
         return {"ImportToken": given["ImportToken"], "EncryptedKeyMaterial": b64encode(sent).decode()}
 
-    def put(self, material: bytes = FIRST, **members: Any) -> None:
+    def import_material(self, material: bytes = FIRST_MATERIAL, **members: Any) -> None:
         """Import material at the second module with parameters of the first."""
-        self.answer("ImportKeyMaterial", self.wrapped(material) | (members or FOREVER), 1)
+        self.execute("ImportKeyMaterial", self.wrap_material(material) | (members or NO_EXPIRY), 1)
 
     def encrypt(self) -> str:
         """Encrypt."""
-        return str(self.answer("Encrypt", {"Plaintext": PLAIN})["CiphertextBlob"])
+        return str(self.execute("Encrypt", {"Plaintext": PLAINTEXT})["CiphertextBlob"])
 
-    def decrypts(self, blob: str) -> bool:
+    def can_decrypt(self, blob: str) -> bool:
         """Whether both modules decrypt."""
-        return [self.answer("Decrypt", {"CiphertextBlob": blob}, host)["Plaintext"] for host in (0, 1)] == [PLAIN] * 2
+        return [self.execute("Decrypt", {"CiphertextBlob": blob}, host)["Plaintext"] for host in (0, 1)] == [
+            PLAINTEXT
+        ] * 2
 
-    def due(self, host: int) -> bytes:
+    def request_expiry_statement(self, host: int) -> bytes:
         """Return a module's statement on whether the key is due."""
         answer = self.domain.hosts[host].call(AttestDue((self.record.head,)))
         assert isinstance(answer, ExpiryStatementsResponse)
         return answer.statements[0]
 
-    def end(self, statement: bytes, host: int = 1) -> KeyTransaction | ErrorResponse:
+    def remove_expired_material(self, statement: bytes, host: int = 1) -> KeyTransaction | ErrorResponse:
         """Ask a module to remove expired material."""
         answer = self.domain.hosts[host].call(EndDue(self.record.head, {}, statement))
         if isinstance(answer, ErrorResponse):
@@ -167,9 +173,10 @@ class Importing:
 
     def rewrap(self) -> KeyRewrapResult:
         """Rewrap the key at the first module, and store it."""
-        peer = self.domain.hosts[0].peer()
+        peer = self.domain.hosts[0].connect_operator()
         assert isinstance(
-            peer.attach(self.domain.session("carrier"), self.domain.randomness.generate_bytes(16)), AttachResponse
+            peer.attach(self.domain.negotiate_session("carrier"), self.domain.randomness.generate_bytes(16)),
+            AttachResponse,
         )
         answer = peer.exchange(
             peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(self.record.head, self.record.tokens),)))
@@ -185,60 +192,62 @@ class Importing:
 def _two_wrapping_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Alternate between two wrapping keys, because generating them would take most of the time."""
     owners = cycle(("alice", "bob"))
-    monkeypatch.setattr(private_keys, "generate_rsa", lambda spec: bytearray(private_key(next(owners), spec)))
+    monkeypatch.setattr(
+        private_keys, "generate_rsa", lambda spec: bytearray(load_fixed_private_key(next(owners), spec))
+    )
 
 
 @pytest.fixture
-def importing() -> Importing:
+def import_scenario() -> ImportScenario:
     """A key without material."""
-    return Importing()
+    return ImportScenario()
 
 
 @pytest.mark.parametrize("algorithm", [OAEP_256, HYBRID_256])
-def test_any_module_imports_with_parameters_of_another(importing: Importing, algorithm: str) -> None:
+def test_any_module_imports_with_parameters_of_another(import_scenario: ImportScenario, algorithm: str) -> None:
     """Also after a restart: modules store nothing between the two requests."""
-    sent = importing.wrapped(algorithm=algorithm, host=0)
-    for host in importing.domain.hosts:
+    sent = import_scenario.wrap_material(algorithm=algorithm, host=0)
+    for host in import_scenario.domain.hosts:
         host.start()
-    importing.sit(importing.front_ends[0].records)
-    importing.answer("ImportKeyMaterial", sent | FOREVER, 1)
-    assert importing.decrypts(importing.encrypt())
+    import_scenario.connect_front_ends(import_scenario.front_ends[0].records)
+    import_scenario.execute("ImportKeyMaterial", sent | NO_EXPIRY, 1)
+    assert import_scenario.can_decrypt(import_scenario.encrypt())
 
 
-def test_a_ciphertext_from_elsewhere_decrypts(importing: Importing) -> None:
+def test_a_ciphertext_from_elsewhere_decrypts(import_scenario: ImportScenario) -> None:
     """The key's owner can encrypt as ``spec/sealing.md`` describes."""
-    importing.put(FIRST)
-    header, nonce = b64decode(importing.encrypt())[:22], bytes(16)
+    import_scenario.import_material(FIRST_MATERIAL)
+    header, nonce = b64decode(import_scenario.encrypt())[:22], bytes(16)
     bound = DomainSeparationLabel.CUSTOMER_CIPHERTEXT.value + b"\0" + nonce + (512).to_bytes(2, "big") + b"\1"
-    derived = hmac.digest(FIRST, bound, "sha512")
-    sealed = AESGCM(derived[:32]).encrypt(bytes(12), b64decode(PLAIN), header) + derived[32:]
-    assert importing.decrypts(b64encode(header + nonce + sealed).decode())
+    derived = hmac.digest(FIRST_MATERIAL, bound, "sha512")
+    sealed = AESGCM(derived[:32]).encrypt(bytes(12), b64decode(PLAINTEXT), header) + derived[32:]
+    assert import_scenario.can_decrypt(b64encode(header + nonce + sealed).decode())
 
 
-def test_an_import_token_expires_with_its_domain_key(importing: Importing) -> None:
+def test_an_import_token_expires_with_its_domain_key(import_scenario: ImportScenario) -> None:
     """It works under an older active domain key, but not under a retired one."""
-    sent = importing.wrapped() | FOREVER
-    old = importing.domain.state.newest_key_id
-    importing.change(AddDomainKey())
-    importing.answer("ImportKeyMaterial", sent, 1)
-    importing.rewrap()
-    importing.change(RetireDomainKey(old))
-    assert importing.single("ImportKeyMaterial", sent, 1).code == "ExpiredImportTokenException"
-    importing.put()
-    assert importing.decrypts(importing.encrypt())
+    sent = import_scenario.wrap_material() | NO_EXPIRY
+    old = import_scenario.domain.state.newest_key_id
+    import_scenario.change(AddDomainKey())
+    import_scenario.execute("ImportKeyMaterial", sent, 1)
+    import_scenario.rewrap()
+    import_scenario.change(RetireDomainKey(old))
+    assert import_scenario.try_execute("ImportKeyMaterial", sent, 1).code == "ExpiredImportTokenException"
+    import_scenario.import_material()
+    assert import_scenario.can_decrypt(import_scenario.encrypt())
 
 
-def test_an_import_token_expires_after_a_day(importing: Importing) -> None:
+def test_an_import_token_expires_after_a_day(import_scenario: ImportScenario) -> None:
     """By the clock of the module that receives it."""
-    sent = importing.wrapped() | FOREVER
-    importing.pass_by(DAY)
-    assert importing.single("ImportKeyMaterial", sent, 1).code == "ExpiredImportTokenException"
+    sent = import_scenario.wrap_material() | NO_EXPIRY
+    import_scenario.advance_clock(DAY_MS)
+    assert import_scenario.try_execute("ImportKeyMaterial", sent, 1).code == "ExpiredImportTokenException"
 
 
-def test_an_import_token_belongs_to_one_key(importing: Importing) -> None:
+def test_an_import_token_belongs_to_one_key(import_scenario: ImportScenario) -> None:
     """One of another key or domain does not open."""
-    other = Importing(seed=1)
-    outcome = importing.single("ImportKeyMaterial", other.wrapped() | FOREVER)
+    other = ImportScenario(seed=1)
+    outcome = import_scenario.try_execute("ImportKeyMaterial", other.wrap_material() | NO_EXPIRY)
     assert outcome.code == "InvalidImportTokenException"
 
 
@@ -264,7 +273,7 @@ def test_an_rsa_key_with_a_long_private_exponent_is_refused() -> None:
 
 
 def test_a_retried_import_does_not_check_the_rsa_key_again(
-    importing: Importing, monkeypatch: pytest.MonkeyPatch
+    import_scenario: ImportScenario, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The check can take longer than the front end waits."""
     checked: list[str] = []
@@ -276,188 +285,192 @@ def test_a_retried_import_does_not_check_the_rsa_key_again(
 
     monkeypatch.setattr(private_keys, "validate_material", counted)
     made = {"Origin": "EXTERNAL", "KeySpec": "RSA_3072", "KeyUsage": "SIGN_VERIFY"}
-    importing.key = KeyId(importing.front_ends[0].answer("CreateKey", made)["KeyMetadata"]["KeyId"])
-    sent = importing.wrapped(private_key(), HYBRID_256) | FOREVER
+    import_scenario.key = KeyId(
+        import_scenario.front_ends[0].call_successfully("CreateKey", made)["KeyMetadata"]["KeyId"]
+    )
+    sent = import_scenario.wrap_material(load_fixed_private_key(), HYBRID_256) | NO_EXPIRY
     for _ in range(3):
-        importing.answer("ImportKeyMaterial", sent, 1)
+        import_scenario.execute("ImportKeyMaterial", sent, 1)
     assert checked == ["RSA_3072"]
 
 
-def test_no_secret_outlives_the_import(importing: Importing) -> None:
+def test_no_secret_outlives_the_import(import_scenario: ImportScenario) -> None:
     """All memory of the arena is returned and wiped, also after a failed import."""
     arena = get_arena()
-    sent = importing.wrapped() | FOREVER
-    importing.answer("ImportKeyMaterial", sent, 1)
+    sent = import_scenario.wrap_material() | NO_EXPIRY
+    import_scenario.execute("ImportKeyMaterial", sent, 1)
     several = (
         sent,
         sent | {"EncryptedKeyMaterial": sent["ImportToken"][:400]},
-        importing.wrapped(SECOND) | FOREVER,
-        importing.wrapped(b"too short") | FOREVER,
+        import_scenario.wrap_material(SECOND_MATERIAL) | NO_EXPIRY,
+        import_scenario.wrap_material(b"too short") | NO_EXPIRY,
     )
     left = []
     for _ in range(2):
         for one in several:
-            importing.single("ImportKeyMaterial", one, 1)
-        left.append(len(free(arena)))
+            import_scenario.try_execute("ImportKeyMaterial", one, 1)
+        left.append(len(get_free_arena_pieces(arena)))
     assert left[0] == left[1]
-    assert not any(FIRST in bytes(piece) or SECOND in bytes(piece) for piece in free(arena))
+    assert not any(
+        FIRST_MATERIAL in bytes(piece) or SECOND_MATERIAL in bytes(piece) for piece in get_free_arena_pieces(arena)
+    )
 
 
-def free(arena: ProtectedMemoryArena) -> list[memoryview]:
+def get_free_arena_pieces(arena: ProtectedMemoryArena) -> list[memoryview]:
     """Return the unused pieces of the arena."""
     return [piece for pieces in arena._free.values() for piece in pieces]  # noqa: SLF001
 
 
-def test_two_members_remove_expired_material(importing: Importing) -> None:
+def test_two_members_remove_expired_material(import_scenario: ImportScenario) -> None:
     """The version remains, and the same material can be imported again."""
-    importing.put(**TO_COME)
-    blob, before = importing.encrypt(), importing.key_metadata()
-    importing.pass_by(DAY - 1)
-    assert importing.due(0) == b""
-    importing.pass_by(1)
-    change = importing.end(importing.due(0))
+    import_scenario.import_material(**EXPIRY_IN_ONE_DAY)
+    blob, before = import_scenario.encrypt(), import_scenario.decrypt_metadata()
+    import_scenario.advance_clock(DAY_MS - 1)
+    assert import_scenario.request_expiry_statement(0) == b""
+    import_scenario.advance_clock(1)
+    change = import_scenario.remove_expired_material(import_scenario.request_expiry_statement(0))
     assert isinstance(change, KeyTransaction)
     (key,) = change.keys
     assert (key.removed, key.tokens, change.aliases) == ((1,), (), ())
-    importing.front_ends[0].apply(change)
-    after = importing.key_metadata()
-    assert importing.record.tokens == {}
+    import_scenario.front_ends[0].apply(change)
+    after = import_scenario.decrypt_metadata()
+    assert import_scenario.record.tokens == {}
     assert (after.generation, after.shredded, after.recent) == (before.generation + 1, 0, before.recent)
     assert (after.newest_version.material_id, after.newest_version.expires) == (before.newest_version.material_id, 0)
-    assert after.newest_version.removed_from == importing.domain.state.newest_key_id
-    assert importing.due(0) == b""
-    assert importing.answer("DescribeKey", {})["KeyMetadata"]["KeyState"] == "PendingImport"
-    importing.put()
-    assert importing.decrypts(blob)
+    assert after.newest_version.removed_from == import_scenario.domain.state.newest_key_id
+    assert import_scenario.request_expiry_statement(0) == b""
+    assert import_scenario.execute("DescribeKey", {})["KeyMetadata"]["KeyState"] == "PendingImport"
+    import_scenario.import_material()
+    assert import_scenario.can_decrypt(blob)
 
 
-def test_one_clock_alone_removes_no_material(importing: Importing) -> None:
+def test_one_clock_alone_removes_no_material(import_scenario: ImportScenario) -> None:
     """The other member refuses, and its statement is required."""
-    importing.put(**TO_COME)
-    importing.pass_by(DAY)
-    early = importing.due(0)
-    for statement in (b"", importing.due(1)):
-        refused = importing.end(statement)
+    import_scenario.import_material(**EXPIRY_IN_ONE_DAY)
+    import_scenario.advance_clock(DAY_MS)
+    early = import_scenario.request_expiry_statement(0)
+    for statement in (b"", import_scenario.request_expiry_statement(1)):
+        refused = import_scenario.remove_expired_material(statement)
         assert isinstance(refused, ErrorResponse)
         assert refused.number == NotAgreed.number
-    importing.domain.clock.time -= 1
-    refused = importing.end(early)
+    import_scenario.domain.clock.time -= 1
+    refused = import_scenario.remove_expired_material(early)
     assert isinstance(refused, ErrorResponse)
     assert refused.number == EndNotDue.number
 
 
-def test_pending_material_expires(importing: Importing) -> None:
+def test_pending_material_expires(import_scenario: ImportScenario) -> None:
     """The key's versions remain."""
-    importing.put()
-    importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **TO_COME)
-    importing.pass_by(DAY)
-    change = importing.end(importing.due(0))
+    import_scenario.import_material()
+    import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **EXPIRY_IN_ONE_DAY)
+    import_scenario.advance_clock(DAY_MS)
+    change = import_scenario.remove_expired_material(import_scenario.request_expiry_statement(0))
     assert isinstance(change, KeyTransaction)
     assert change.keys[0].removed == (0,)
-    importing.front_ends[0].apply(change)
-    assert importing.key_metadata().pending is None
-    assert sorted(importing.record.tokens) == [1]
-    assert importing.decrypts(importing.encrypt())
+    import_scenario.front_ends[0].apply(change)
+    assert import_scenario.decrypt_metadata().pending is None
+    assert sorted(import_scenario.record.tokens) == [1]
+    assert import_scenario.can_decrypt(import_scenario.encrypt())
 
 
-def test_versions_and_pending_material_are_rewrapped(importing: Importing) -> None:
+def test_versions_and_pending_material_are_rewrapped(import_scenario: ImportScenario) -> None:
     """Removed material does not block the rotation."""
-    importing.put()
-    importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **FOREVER)
-    blob = importing.encrypt()
-    importing.change(AddDomainKey())
-    outcome = importing.rewrap()
+    import_scenario.import_material()
+    import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **NO_EXPIRY)
+    blob = import_scenario.encrypt()
+    import_scenario.change(AddDomainKey())
+    outcome = import_scenario.rewrap()
     assert outcome.change is not None
     assert sorted(token.version for token in outcome.change.tokens) == [0, 1]
-    newest = importing.domain.state.newest_key_id
-    assert {read_domain_key_id(token) for token in importing.record.tokens.values()} == {newest}
-    importing.answer("RotateKeyOnDemand", {})
-    assert importing.decrypts(blob)
-    assert importing.decrypts(importing.encrypt())
-    importing.answer("DeleteImportedKeyMaterial", {})
-    assert sorted(importing.record.tokens) == [1]
-    importing.change(AddDomainKey())
-    outcome = importing.rewrap()
+    newest = import_scenario.domain.state.newest_key_id
+    assert {read_domain_key_id(token) for token in import_scenario.record.tokens.values()} == {newest}
+    import_scenario.execute("RotateKeyOnDemand", {})
+    assert import_scenario.can_decrypt(blob)
+    assert import_scenario.can_decrypt(import_scenario.encrypt())
+    import_scenario.execute("DeleteImportedKeyMaterial", {})
+    assert sorted(import_scenario.record.tokens) == [1]
+    import_scenario.change(AddDomainKey())
+    outcome = import_scenario.rewrap()
     assert outcome.change is not None
     assert [token.version for token in outcome.change.tokens] == [1]
-    importing.put(SECOND)
-    assert importing.decrypts(blob)
+    import_scenario.import_material(SECOND_MATERIAL)
+    assert import_scenario.can_decrypt(blob)
 
 
-def test_shredding_remembers_the_first_domain_key_of_pending_material(importing: Importing) -> None:
+def test_shredding_remembers_the_first_domain_key_of_pending_material(import_scenario: ImportScenario) -> None:
     """Copies of its token may exist."""
-    importing.put()
-    importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **FOREVER)
-    old = importing.domain.state.newest_key_id
-    importing.change(AddDomainKey())
-    importing.answer("RotateKeyOnDemand", {})
-    newest = importing.key_metadata().newest_version
+    import_scenario.import_material()
+    import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **NO_EXPIRY)
+    old = import_scenario.domain.state.newest_key_id
+    import_scenario.change(AddDomainKey())
+    import_scenario.execute("RotateKeyOnDemand", {})
+    newest = import_scenario.decrypt_metadata().newest_version
     assert newest.domain_key == old
-    assert read_domain_key_id(importing.record.tokens[2]) == importing.domain.state.newest_key_id
+    assert read_domain_key_id(import_scenario.record.tokens[2]) == import_scenario.domain.state.newest_key_id
 
 
-def test_shredding_awaits_the_domain_keys_of_removed_material(importing: Importing) -> None:
+def test_shredding_awaits_the_domain_keys_of_removed_material(import_scenario: ImportScenario) -> None:
     """Those from its import to its removal."""
-    importing.put()
-    importing.change(AddDomainKey())
-    importing.answer("DeleteImportedKeyMaterial", {})
-    between = importing.domain.state.domain_keys
-    importing.change(AddDomainKey())
-    importing.answer("Keystead.ShredKey", {})
-    told = importing.answer("Keystead.DescribeShredding", {})
+    import_scenario.import_material()
+    import_scenario.change(AddDomainKey())
+    import_scenario.execute("DeleteImportedKeyMaterial", {})
+    between = import_scenario.domain.state.domain_keys
+    import_scenario.change(AddDomainKey())
+    import_scenario.execute("Keystead.ShredKey", {})
+    told = import_scenario.execute("Keystead.DescribeShredding", {})
     assert told["AwaitedDomainKeys"] == sorted(one.id.hex() for one in between)
     (material,) = told["Materials"]
     assert material["DomainKeyId"] == between[-1].id.hex()
-    assert material["KeyMaterialId"] == importing.key_metadata().newest_version.material_id.hex()
+    assert material["KeyMaterialId"] == import_scenario.decrypt_metadata().newest_version.material_id.hex()
 
 
 @pytest.mark.parametrize("how", ["deleted", "expired"])
-def test_shredding_awaits_the_domain_key_of_replaced_material(importing: Importing, how: str) -> None:
+def test_shredding_awaits_the_domain_key_of_replaced_material(import_scenario: ImportScenario, how: str) -> None:
     """The metadata record no longer names it, but copies of the repository contain it."""
-    importing.put()
-    importing.change(AddDomainKey())
-    importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **TO_COME)
-    waits = importing.key_metadata().pending
+    import_scenario.import_material()
+    import_scenario.change(AddDomainKey())
+    import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **EXPIRY_IN_ONE_DAY)
+    waits = import_scenario.decrypt_metadata().pending
     assert waits is not None
     if how == "deleted":
-        importing.answer("DeleteImportedKeyMaterial", {"KeyMaterialId": waits.material_id.hex()})
+        import_scenario.execute("DeleteImportedKeyMaterial", {"KeyMaterialId": waits.material_id.hex()})
     else:
-        importing.pass_by(DAY)
-        change = importing.end(importing.due(0))
+        import_scenario.advance_clock(DAY_MS)
+        change = import_scenario.remove_expired_material(import_scenario.request_expiry_statement(0))
         assert isinstance(change, KeyTransaction)
-        importing.front_ends[0].apply(change)
-    assert importing.key_metadata().pending is None
-    between = importing.domain.state.domain_keys
-    importing.change(AddDomainKey())
-    importing.answer("Keystead.ShredKey", {})
-    told = importing.answer("Keystead.DescribeShredding", {})
+        import_scenario.front_ends[0].apply(change)
+    assert import_scenario.decrypt_metadata().pending is None
+    between = import_scenario.domain.state.domain_keys
+    import_scenario.change(AddDomainKey())
+    import_scenario.execute("Keystead.ShredKey", {})
+    told = import_scenario.execute("Keystead.DescribeShredding", {})
     assert told["AwaitedDomainKeys"] == sorted(one.id.hex() for one in between)
 
 
-def test_metadata_keeps_the_form_that_earlier_versions_read(importing: Importing) -> None:
+def test_metadata_keeps_the_format_that_earlier_versions_read(import_scenario: ImportScenario) -> None:
     """A request that needs a new form is refused until the upgrade is finished; a module that was not told waits."""
-    importing.put()
-    importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **FOREVER)
-    pending = importing.key_metadata().pending
+    import_scenario.import_material()
+    import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **NO_EXPIRY)
+    pending = import_scenario.decrypt_metadata().pending
     assert pending is not None
     delete = {"KeyMaterialId": pending.material_id.hex()}
-    importing.vault.permitted_level = PermittedFormatLevel()
-    assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY_ERROR_CODE
-    importing.vault.permitted_level.raise_to(1)
-    refused = importing.single("DeleteImportedKeyMaterial", delete)
+    import_scenario.vault.permitted_level = PermittedFormatLevel()
+    assert import_scenario.try_execute("DeleteImportedKeyMaterial", delete).code == NOT_READY_ERROR_CODE
+    import_scenario.vault.permitted_level.raise_to(1)
+    refused = import_scenario.try_execute("DeleteImportedKeyMaterial", delete)
     assert refused.code == "UnsupportedOperationException"
     assert "keystead upgrade finish" in str(refused.message)
-    importing.answer("UpdateKeyDescription", {"Description": "still the first form"})
-    assert importing.key_metadata().format == 1
-    importing.vault.permitted_level.raise_to(2)
-    importing.answer("DeleteImportedKeyMaterial", delete)
-    assert importing.key_metadata().format == 2
-    importing.vault.permitted_level = PermittedFormatLevel()  # the stored form proves that the level was raised
-    importing.answer("UpdateKeyDescription", {"Description": "the second form"})
+    import_scenario.execute("UpdateKeyDescription", {"Description": "still the first form"})
+    assert import_scenario.decrypt_metadata().format == 1
+    import_scenario.vault.permitted_level.raise_to(2)
+    import_scenario.execute("DeleteImportedKeyMaterial", delete)
+    assert import_scenario.decrypt_metadata().format == 2
+    import_scenario.vault.permitted_level = PermittedFormatLevel()  # the stored form proves that the level was raised
+    import_scenario.execute("UpdateKeyDescription", {"Description": "the second form"})
 
 
-def test_a_key_without_material_has_nothing_to_shred(importing: Importing) -> None:
+def test_a_key_without_material_has_nothing_to_shred(import_scenario: ImportScenario) -> None:
     """Its shredding is complete at once."""
-    importing.answer("Keystead.ShredKey", {})
-    told = importing.answer("Keystead.DescribeShredding", {})
+    import_scenario.execute("Keystead.ShredKey", {})
+    told = import_scenario.execute("Keystead.DescribeShredding", {})
     assert (told["ShreddingStatus"], told["Materials"]) == ("SHRED_COMPLETE", [])

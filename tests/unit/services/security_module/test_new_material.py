@@ -21,23 +21,23 @@ def connect_current_front_end(domain, host=0):
 
 @pytest.fixture
 def front_end():
-    return connect_current_front_end(ModuleDomain(2).with_key())
+    return connect_current_front_end(ModuleDomain(2).install_domain_key())
 
 
 def try_encrypt(front_end, key, record=None):
     """Return the module's error code; empty on success."""
     body = json.dumps({"KeyId": key, "Plaintext": "eA=="}).encode()
-    return front_end.single("Encrypt", body, record or front_end.records[key]).code
+    return front_end.submit_one("Encrypt", body, record or front_end.records[key]).code
 
 
 def create_confirmed_key(front_end):
     key = front_end.create()
-    front_end.show(front_end.records[key].head)
+    front_end.announce_written_metadata(front_end.records[key].head)
     return key
 
 
 def rotate(front_end, key, record):
-    front_end.answer("RotateKeyOnDemand", {"KeyId": key}, record)
+    front_end.call_successfully("RotateKeyOnDemand", {"KeyId": key}, record)
     return front_end.records[key]
 
 
@@ -47,7 +47,7 @@ def test_a_new_key_encrypts_only_after_its_confirmation(front_end):
     audit_bytes = sum(map(len, audit_files.values()))
     assert try_encrypt(front_end, key) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert sum(map(len, audit_files.values())) == audit_bytes
-    front_end.show(front_end.records[key].head)
+    front_end.announce_written_metadata(front_end.records[key].head)
     assert try_encrypt(front_end, key) == ""
 
 
@@ -57,17 +57,20 @@ def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version
     original = front_end.records[key]
     discarded, stored = rotate(front_end, key, original), rotate(front_end, key, original)
     assert try_encrypt(front_end, key, stored) == UNCONFIRMED_MATERIAL_ERROR_CODE
-    front_end.show(stored.head)
+    front_end.announce_written_metadata(stored.head)
     assert try_encrypt(front_end, key, discarded) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert try_encrypt(front_end, key, stored) == ""
 
 
 def test_a_module_that_missed_the_confirmation_still_decrypts(front_end):
     key = create_confirmed_key(front_end)
-    ciphertext = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
+    ciphertext = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
     other, record = connect_current_front_end(front_end.domain, 1), front_end.records[key]
     assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_ERROR_CODE
-    assert other.answer("Decrypt", {"CiphertextBlob": ciphertext["CiphertextBlob"]}, record)["Plaintext"] == "eA=="
+    assert (
+        other.call_successfully("Decrypt", {"CiphertextBlob": ciphertext["CiphertextBlob"]}, record)["Plaintext"]
+        == "eA=="
+    )
 
 
 def test_old_material_needs_no_confirmation(front_end):
@@ -95,7 +98,7 @@ def test_a_new_public_key_is_returned_only_after_its_confirmation(front_end):
     """Clients encrypt to it without asking the service again."""
     key = front_end.create(KeySpec="ECC_NIST_P256", KeyUsage="KEY_AGREEMENT")
     record, body = replace(front_end.records[key], tokens={}), json.dumps({"KeyId": key}).encode()
-    assert front_end.single("GetPublicKey", body, record).code == UNCONFIRMED_MATERIAL_ERROR_CODE
-    assert front_end.single("DescribeKey", body, record).code == ""
-    front_end.show(record.head)
-    assert front_end.single("GetPublicKey", body, record).code == ""
+    assert front_end.submit_one("GetPublicKey", body, record).code == UNCONFIRMED_MATERIAL_ERROR_CODE
+    assert front_end.submit_one("DescribeKey", body, record).code == ""
+    front_end.announce_written_metadata(record.head)
+    assert front_end.submit_one("GetPublicKey", body, record).code == ""

@@ -19,32 +19,32 @@ from keystead.services.security_module.requests.records import (
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.unit.core.keys.test_metadata import METADATA
 
-INTERNAL = "KMSInternalException"
-DAY = 86_400_000
+INTERNAL_ERROR_CODE = "KMSInternalException"
+DAY_MS = 86_400_000
 
 
 class Owner:
     """A customer who disables a key, and a repository that still has the earlier record."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(2).with_key()
+        self.domain = ModuleDomain(2).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.key = self.front_end.create()
         self.enabled = self.record
         self.body = json.dumps({"KeyId": self.key, "Plaintext": "eA=="}).encode()
-        assert not self.front_end.single("DisableKey", json.dumps({"KeyId": self.key}).encode(), self.record).code
+        assert not self.front_end.submit_one("DisableKey", json.dumps({"KeyId": self.key}).encode(), self.record).code
 
     @property
     def record(self) -> KeyRecord:
         """The newest record."""
         return self.front_end.records[self.key]
 
-    def encrypted(self, record: KeyRecord, host: int = 0) -> str:
+    def try_encrypt(self, record: KeyRecord, host: int = 0) -> str:
         """Return the module's error when it encrypts with a record; empty on success."""
         front_end = self.front_end if host == 0 else FrontEnd(self.domain, host)
-        return front_end.single("Encrypt", self.body, record).code
+        return front_end.submit_one("Encrypt", self.body, record).code
 
-    def altered(self, host: int = 0) -> int:
+    def count_altered_records(self, host: int = 0) -> int:
         """Return the module's count of altered records."""
         answer = self.domain.hosts[host].call(messages.ReadAlarm())
         assert isinstance(answer, messages.TamperAlarmResponse)
@@ -54,31 +54,31 @@ class Owner:
 def test_a_recently_replaced_record_is_requested_again() -> None:
     """It may come from a front end's cache. There is no alarm and no audit record."""
     owner = Owner()
-    owner.front_end.show(owner.record.head)
+    owner.front_end.announce_written_metadata(owner.record.head)
     size = sum(map(len, owner.domain.hosts[0].log.files.values()))
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
+    assert owner.try_encrypt(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
     assert sum(map(len, owner.domain.hosts[0].log.files.values())) == size
-    assert owner.altered() == 0
+    assert owner.count_altered_records() == 0
 
 
 def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
     """No front end caches that long: the repository was rolled back."""
     owner = Owner()
-    owner.front_end.show(owner.record.head)
+    owner.front_end.announce_written_metadata(owner.record.head)
     for _ in range(2):
-        assert owner.encrypted(owner.record) == "DisabledException"
+        assert owner.try_encrypt(owner.record) == "DisabledException"
         owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2 + 1
-    assert owner.encrypted(owner.enabled) == INTERNAL
-    assert owner.altered() == 1
+    assert owner.try_encrypt(owner.enabled) == INTERNAL_ERROR_CODE
+    assert owner.count_altered_records() == 1
 
 
 def test_a_change_that_was_never_committed_does_not_block_the_stored_record() -> None:
     """A primary that is cut off shows a change whose commit timed out, and the next primary does not have it."""
     owner = Owner()
-    assert owner.encrypted(owner.record) == "DisabledException"
+    assert owner.try_encrypt(owner.record) == "DisabledException"
     owner.domain.clock.time += 2 * OUTDATED_RECORD_GRACE_PERIOD_MS
-    assert owner.encrypted(owner.enabled) == ""
-    assert owner.altered() == 0
+    assert owner.try_encrypt(owner.enabled) == ""
+    assert owner.count_altered_records() == 0
 
 
 def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_announcement() -> None:
@@ -87,32 +87,33 @@ def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_a
     disabled = owner.record
     owner.domain.clock.time += 2 * UNCOMMITTED_CHANGE_WINDOW_MS
     owner.front_end = FrontEnd(owner.domain)
-    assert owner.encrypted(disabled) == "DisabledException"
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
+    assert owner.try_encrypt(disabled) == "DisabledException"
+    assert owner.try_encrypt(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
     """While keys change all the time, no page would ever be newest. Other items of the frame still need the newest."""
     owner = Owner()
-    owner.front_end.show(owner.record.head)
+    owner.front_end.announce_written_metadata(owner.record.head)
     keys = sorted([owner.key, owner.front_end.create(), owner.front_end.create()])
     page = [owner.enabled if key == owner.key else owner.front_end.records[key] for key in keys]
     listing, encryption = owner.front_end.submit(
-        owner.front_end.item("ListKeys", b"{}", *page), owner.front_end.item("Encrypt", owner.body, owner.enabled)
+        owner.front_end.make_work_item("ListKeys", b"{}", *page),
+        owner.front_end.make_work_item("Encrypt", owner.body, owner.enabled),
     )
     assert [one["KeyId"] for one in json.loads(bytes(listing.body))["Keys"]] == keys
     assert encryption.code == OUTDATED_RECORDS_ERROR_CODE
-    described = owner.front_end.single("DescribeKey", json.dumps({"KeyId": owner.key}).encode(), owner.enabled)
+    described = owner.front_end.submit_one("DescribeKey", json.dumps({"KeyId": owner.key}).encode(), owner.enabled)
     assert described.code == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_modules_remember_records_that_they_have_seen() -> None:
     """Also without any request for the key. A module that has not seen the newer one cannot detect the old one."""
     owner = Owner()
-    assert owner.encrypted(owner.enabled, host=1) == ""
-    FrontEnd(owner.domain, 1).show(owner.record.head, owner.enabled.head, b"no head")
-    assert owner.altered(host=1) == 0
-    assert owner.encrypted(owner.enabled, host=1) == OUTDATED_RECORDS_ERROR_CODE
+    assert owner.try_encrypt(owner.enabled, host=1) == ""
+    FrontEnd(owner.domain, 1).announce_written_metadata(owner.record.head, owner.enabled.head, b"no head")
+    assert owner.count_altered_records(host=1) == 0
+    assert owner.try_encrypt(owner.enabled, host=1) == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_an_outdated_key_is_not_rotated() -> None:
@@ -121,14 +122,14 @@ def test_an_outdated_key_is_not_rotated() -> None:
     host = owner.domain.hosts[0]
     due = owner.front_end.create()
     body = json.dumps({"KeyId": due}).encode()
-    assert not owner.front_end.single("EnableKeyRotation", body, owner.front_end.records[due]).code
+    assert not owner.front_end.submit_one("EnableKeyRotation", body, owner.front_end.records[due]).code
     enabled = owner.front_end.records[due]
-    assert not owner.front_end.single("DisableKey", body, enabled).code
-    owner.domain.clock.time += 400 * DAY
+    assert not owner.front_end.submit_one("DisableKey", body, enabled).code
+    owner.domain.clock.time += 400 * DAY_MS
     rotated = host.call(messages.RotateDue((enabled.head,)))
     assert isinstance(rotated, messages.ScheduledRotationResponse)
     assert rotated.changes[0] is not None
-    FrontEnd(owner.domain).show(owner.front_end.records[due].head)
+    FrontEnd(owner.domain).announce_written_metadata(owner.front_end.records[due].head)
     rotated = host.call(messages.RotateDue((enabled.head,)))
     assert isinstance(rotated, messages.ScheduledRotationResponse)
     assert rotated.changes == (None,)
@@ -138,19 +139,19 @@ def test_an_outdated_key_is_not_deleted() -> None:
     """Otherwise a cancelled deletion could happen after all."""
     owner = Owner()
     body = json.dumps({"KeyId": owner.key}).encode()
-    assert not owner.front_end.single("ScheduleKeyDeletion", body, owner.record).code
+    assert not owner.front_end.submit_one("ScheduleKeyDeletion", body, owner.record).code
     scheduled = owner.record
-    assert not owner.front_end.single("CancelKeyDeletion", body, scheduled).code
-    owner.domain.clock.time += 31 * DAY
+    assert not owner.front_end.submit_one("CancelKeyDeletion", body, scheduled).code
+    owner.domain.clock.time += 31 * DAY_MS
     witness, other = owner.domain.hosts
-    (statement,) = _attested(witness, scheduled)
+    (statement,) = _request_expiry_statements(witness, scheduled)
     assert statement
     ending = messages.EndDue(scheduled.head, {}, statement)
     assert isinstance(other.call(ending), messages.ScheduledDeletionResponse)
     for host in range(2):
-        FrontEnd(owner.domain, host).show(owner.record.head)
+        FrontEnd(owner.domain, host).announce_written_metadata(owner.record.head)
     assert isinstance(other.call(ending), messages.ErrorResponse)
-    assert _attested(witness, scheduled) == (b"",)
+    assert _request_expiry_statements(witness, scheduled) == (b"",)
 
 
 def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,14 +160,14 @@ def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> 
     owner = Owner()
     host = owner.domain.hosts[0]
     other = owner.front_end.create()
-    owner.front_end.show(owner.record.head)
+    owner.front_end.announce_written_metadata(owner.record.head)
     owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2
     for request in (messages.AttestDue, messages.RotateDue):
         host.call(request((owner.front_end.records[other].head,)))
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
+    assert owner.try_encrypt(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
 
 
-def _attested(host: ModuleHost, record: KeyRecord) -> tuple[bytes, ...]:
+def _request_expiry_statements(host: ModuleHost, record: KeyRecord) -> tuple[bytes, ...]:
     answer = host.call(messages.AttestDue((record.head,)))
     assert isinstance(answer, messages.ExpiryStatementsResponse)
     return answer.statements

@@ -32,16 +32,18 @@ from tests.simulators.simulated_host import SeededRandomness
 
 
 @pytest.fixture(scope="module")
-def story() -> ShreddedKey:
+def shredding_scenario() -> ShreddedKey:
     """The whole story, to the drop."""
     return ShreddedKey().rotate()
 
 
-def test_a_receipt_lists_the_key_and_every_holder(story: ShreddedKey) -> None:
+def test_a_receipt_lists_the_key_and_every_holder(shredding_scenario: ShreddedKey) -> None:
     """Every member signs it, and the domain's documents confirm it."""
-    body = receipts.verify_receipt(story.receipt(), story.states())
-    assert body.key_id == story.key
-    assert [(one.version, [key.id for key in one.domain_keys]) for one in body.materials] == [(1, [story.old])]
+    body = receipts.verify_receipt(shredding_scenario.collect_signed_receipt(), shredding_scenario.read_domain_states())
+    assert body.key_id == shredding_scenario.key
+    assert [(one.version, [key.id for key in one.domain_keys]) for one in body.materials] == [
+        (1, [shredding_scenario.old])
+    ]
     assert body.undestroyed_sealing_keys == ()
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("FILE", "RENEWED")] * 2
 
@@ -50,17 +52,17 @@ def test_a_receipt_waits_until_every_escrow_confirmed() -> None:
     """It then names root slots that were never on a disk."""
     domain = MemorySlotDomain()
     story = ShreddedKey(domain).rotate()
-    slot = domain.at(0).slot
+    slot = domain.get_host(0).slot
     slot.record_revision_held_by_peer("module-2")  # as one that does not answer: it may have what it was given before
     assert isinstance(story.request_receipt(), NotShredded)
     slot.record_revision_held_by_peer("module-2", slot.revision)
-    body = receipts.verify_receipt(story.receipt(), story.states())
+    body = receipts.verify_receipt(story.collect_signed_receipt(), story.read_domain_states())
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("MEMORY", "RENEWED")] * 2
 
 
-def test_no_byte_of_a_receipt_may_change(story: ShreddedKey) -> None:
+def test_no_byte_of_a_receipt_may_change(shredding_scenario: ShreddedKey) -> None:
     """Nor may a signature be missing, or the domain be another one."""
-    encoded, states = story.receipt(), story.states()
+    encoded, states = shredding_scenario.collect_signed_receipt(), shredding_scenario.read_domain_states()
     for position in range(0, len(encoded), 101):
         altered = encoded[:position] + bytes((encoded[position] ^ 1,)) + encoded[position + 1 :]
         with pytest.raises(Refusal):
@@ -72,7 +74,7 @@ def test_no_byte_of_a_receipt_may_change(story: ShreddedKey) -> None:
         receipts.verify_receipt(encoded, {})
 
 
-LIES: dict[str, Callable[[ShreddingReceiptBody], dict[str, object]]] = {
+FALSIFICATIONS: dict[str, Callable[[ShreddingReceiptBody], dict[str, object]]] = {
     "a holder less": lambda body: {"holders": body.holders[1:]},
     "no material, held by nobody": lambda _: {"materials": (), "holders": ()},
     "a domain key that was dropped later": lambda body: {
@@ -87,17 +89,19 @@ LIES: dict[str, Callable[[ShreddingReceiptBody], dict[str, object]]] = {
 }
 
 
-@pytest.mark.parametrize("lie", LIES)
-def test_a_receipt_must_match_the_domain_s_history(story: ShreddedKey, lie: str) -> None:
+@pytest.mark.parametrize("lie", FALSIFICATIONS)
+def test_a_receipt_must_match_the_domain_s_history(shredding_scenario: ShreddedKey, lie: str) -> None:
     """Even if every member signed it."""
-    body = receipts.RECEIPT_BODY_CODEC.decode(receipts.RECEIPT_CODEC.decode(story.receipt()).body)
-    told = receipts.RECEIPT_BODY_CODEC.encode(replace(body, **LIES[lie](body)))
-    members = [host.module.identity for host in story.domain.hosts]
+    body = receipts.RECEIPT_BODY_CODEC.decode(
+        receipts.RECEIPT_CODEC.decode(shredding_scenario.collect_signed_receipt()).body
+    )
+    told = receipts.RECEIPT_BODY_CODEC.encode(replace(body, **FALSIFICATIONS[lie](body)))
+    members = [host.module.identity for host in shredding_scenario.domain.hosts]
     signed = receipts.encode_receipt(
         told, [receipts.sign_receipt_body(told, member.id, member.signing) for member in members]
     )
     with pytest.raises(ReceiptRefused):
-        receipts.verify_receipt(signed, story.states())
+        receipts.verify_receipt(signed, shredding_scenario.read_domain_states())
 
 
 def test_there_is_no_receipt_before_the_drop() -> None:
@@ -105,14 +109,14 @@ def test_there_is_no_receipt_before_the_drop() -> None:
     assert isinstance(ShreddedKey().request_receipt(), NotShredded)
 
 
-def test_there_is_no_receipt_for_an_active_key(story: ShreddedKey) -> None:
+def test_there_is_no_receipt_for_an_active_key(shredding_scenario: ShreddedKey) -> None:
     """Whichever domain keys are dropped."""
-    living = FrontEnd(story.domain)
+    living = FrontEnd(shredding_scenario.domain)
     key = living.create()
     record = living.records[key]
-    asking = story.domain.keys["carrier"]
+    asking = shredding_scenario.domain.keys["carrier"]
     signature = asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
-    answer = story.request_receipt(by=asking, head=record.head, tokens=record.tokens, signature=signature)
+    answer = shredding_scenario.request_receipt(by=asking, head=record.head, tokens=record.tokens, signature=signature)
     assert isinstance(answer, NotShredded)
 
 
@@ -125,14 +129,14 @@ def test_there_is_no_receipt_for_an_active_key(story: ShreddedKey) -> None:
     ],
     ids=["no mark", "no material", "a primary that has not heard"],
 )
-def test_dropped_domain_keys_are_not_sufficient(story: ShreddedKey, fields: dict[str, object]) -> None:
+def test_dropped_domain_keys_are_not_sufficient(shredding_scenario: ShreddedKey, fields: dict[str, object]) -> None:
     """The key must be marked, have had material, and have no replica that could restore it."""
-    vault, asking = story.domain.hosts[0].module.vault, story.domain.keys["officer"]
+    vault, asking = shredding_scenario.domain.hosts[0].module.vault, shredding_scenario.domain.keys["officer"]
     head = vault.seal_metadata(
-        encode_metadata(replace(decode_metadata(vault.open_metadata(story.record.head)), **fields))
+        encode_metadata(replace(decode_metadata(vault.open_metadata(shredding_scenario.record.head)), **fields))
     ).head
-    tokens = {} if "versions" in fields else story.record.tokens
-    answer = story.request_receipt(
+    tokens = {} if "versions" in fields else shredding_scenario.record.tokens
+    answer = shredding_scenario.request_receipt(
         head=head, tokens=tokens, signature=asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(head))
     )
     assert isinstance(answer, NotShredded)
@@ -145,56 +149,59 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
     ended = decode_metadata(vault.open_metadata(story.record.head))
     anew = vault.seal_metadata(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
     assert isinstance(story.request_receipt(), ShreddingReceiptResponse)
-    FrontEnd(story.domain).show(anew.head)
+    FrontEnd(story.domain).announce_written_metadata(anew.head)
     assert isinstance(story.request_receipt(), RecordError)
 
 
 def test_a_receipt_names_who_can_open_a_recorded_import() -> None:
     """A module that left has the domain key of the import token, although the material was never stored under it."""
-    domain = ModuleDomain(3).with_key()
+    domain = ModuleDomain(3).install_domain_key()
     customer, first = FrontEnd(domain), domain.state.newest_key_id
-    made = customer.answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
+    made = customer.call_successfully("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
     key = KeyId(made["KeyMetadata"]["KeyId"])
     chosen = {"KeyId": key, "WrappingAlgorithm": OAEP_256, "WrappingKeySpec": "RSA_2048"}
-    given = customer.answer("GetParametersForImport", chosen, customer.records[key])
+    given = customer.call_successfully("GetParametersForImport", chosen, customer.records[key])
     left = domain.hosts.pop().module
     domain.change(RemoveMember(left.identity.id))
     domain.change(AddDomainKey())
     wrapped = wrap_key_material(b64decode(given["PublicKey"]), OAEP_256, bytes(32))
     sent = {"KeyId": key, "ImportToken": given["ImportToken"], "EncryptedKeyMaterial": b64encode(wrapped).decode()}
     forever = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-    customer.answer("ImportKeyMaterial", sent | forever, customer.records[key])
-    customer.answer("Keystead.ShredKey", {"KeyId": key}, customer.records[key])
+    customer.call_successfully("ImportKeyMaterial", sent | forever, customer.records[key])
+    customer.call_successfully("Keystead.ShredKey", {"KeyId": key}, customer.records[key])
     second = domain.state.newest_key_id
     domain.change(AddDomainKey())
-    rewrapped = domain.rewrapped(customer.records[key]).change
+    rewrapped = domain.rewrap_record(customer.records[key]).change
     assert rewrapped is not None
     record = apply_key_change(customer.records[key], rewrapped)
     for old in (first, second):
         assert isinstance(request_receipt_signature(domain, record), NotShredded)
         domain.change(RetireDomainKey(old))
         domain.clock.time += domain.state.parameters.retirement_ms
-        domain.change(DropDomainKey(old, domain.offers(old), ()))
+        domain.change(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
     body = receipts.verify_receipt(collect_receipt(domain, record), verify_domain_states(domain.genesis, domain.tokens))
     assert [holder.module for holder in body.undestroyed_sealing_keys] == [left.identity.id]
 
 
-def test_only_governors_and_the_coordinator_get_receipts(story: ShreddedKey) -> None:
+def test_only_governors_and_the_coordinator_get_receipts(shredding_scenario: ShreddedKey) -> None:
     """A receipt names the owner of a key."""
-    assert isinstance(story.request_receipt(by=story.domain.keys["carrier"]), ShreddingReceiptResponse)
-    assert isinstance(story.request_receipt(by=story.domain.keys["front-end"]), NotPermitted)
-    stranger = OperatorKey.generate(SeededRandomness(5, "stranger"), "stranger")
-    assert isinstance(story.request_receipt(by=stranger), UnknownOperator)
     assert isinstance(
-        story.request_receipt(signature=stranger.sign(receipts.RECEIPT_REQUEST_NAMESPACE, b"")), SignatureError
+        shredding_scenario.request_receipt(by=shredding_scenario.domain.keys["carrier"]), ShreddingReceiptResponse
+    )
+    assert isinstance(shredding_scenario.request_receipt(by=shredding_scenario.domain.keys["front-end"]), NotPermitted)
+    stranger = OperatorKey.generate(SeededRandomness(5, "stranger"), "stranger")
+    assert isinstance(shredding_scenario.request_receipt(by=stranger), UnknownOperator)
+    assert isinstance(
+        shredding_scenario.request_receipt(signature=stranger.sign(receipts.RECEIPT_REQUEST_NAMESPACE, b"")),
+        SignatureError,
     )
 
 
-def test_an_incomplete_record_gets_no_receipt(story: ShreddedKey) -> None:
+def test_an_incomplete_record_gets_no_receipt(shredding_scenario: ShreddedKey) -> None:
     """Every token must be present, and the metadata record must open."""
-    assert isinstance(story.request_receipt(tokens={}), RecordError)
-    head = story.record.head
-    asking = story.domain.keys["officer"]
+    assert isinstance(shredding_scenario.request_receipt(tokens={}), RecordError)
+    head = shredding_scenario.record.head
+    asking = shredding_scenario.domain.keys["officer"]
     altered = head[:-1] + bytes((head[-1] ^ 1,))
     signature = asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(altered))
-    assert isinstance(story.request_receipt(head=altered, signature=signature), RecordError)
+    assert isinstance(shredding_scenario.request_receipt(head=altered, signature=signature), RecordError)

@@ -16,25 +16,29 @@ from keystead.core.protocols.module_session.messages import KeyStoreKeyStatesRes
 from keystead.core.protocols.signed import get_active_member_keys
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-PLACE: Final = BackingKey(store="cks-1", key="payments", cluster="")
+BACKING_KEY: Final = BackingKey(store="cks-1", key="payments", cluster="")
 
 
-class Tied:
+class KeyStoreDomain:
     """A domain whose keys are in a key store, as their heads say."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(1).with_key()
+        self.domain = ModuleDomain(1).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.vault = self.domain.hosts[0].module.vault
 
-    def key(self, place: BackingKey | None = PLACE, *, shredded: int = 0) -> tuple[BackingKeyMapping, bytes]:
+    def make_bound_key(
+        self, place: BackingKey | None = BACKING_KEY, *, shredded: int = 0
+    ) -> tuple[BackingKeyMapping, bytes]:
         """Return what the key store service knows of a new key, and the sealed head, which may say something else."""
         metadata = decode_metadata(self.vault.open_metadata(self.front_end.records[self.front_end.create()].head))
         origin: OriginType = "AWS_KMS" if place is None else "EXTERNAL_KEY_STORE"
         changed = encode_metadata(replace(metadata, store=place, origin=origin, shredded=shredded))
-        return BackingKeyMapping(metadata.arn, PLACE.store, PLACE.key), self.vault.seal_metadata(changed).head
+        return BackingKeyMapping(metadata.arn, BACKING_KEY.store, BACKING_KEY.key), self.vault.seal_metadata(
+            changed
+        ).head
 
-    def told(self, *keys: tuple[BackingKeyMapping, bytes]) -> tuple[KmsKeyStatus, ...]:
+    def request_key_states(self, *keys: tuple[BackingKeyMapping, bytes]) -> tuple[KmsKeyStatus, ...]:
         """Return what the module tells, in an order that the key store service takes."""
         answer = self.domain.hosts[0].call(ReportBoundKeys(keys))
         assert isinstance(answer, KeyStoreKeyStatesResponse)
@@ -43,20 +47,23 @@ class Tied:
         return KMS_KEY_STATUSES_CODEC.decode(request.content)
 
 
-def test_it_tells_what_the_heads_say() -> None:
+def test_a_module_reports_key_states_from_the_metadata_records() -> None:
     """Whether a key lives or has ended for good; that there is none, because it was shown none."""
-    tied = Tied()
-    living, ended, missing = tied.key(), tied.key(shredded=1), (tied.key()[0], b"")
-    assert tied.told(living, ended, missing) == (
+    tied = KeyStoreDomain()
+    living, ended, missing = tied.make_bound_key(), tied.make_bound_key(shredded=1), (tied.make_bound_key()[0], b"")
+    assert tied.request_key_states(living, ended, missing) == (
         KmsKeyStatus(living[0], "living"),
         KmsKeyStatus(ended[0], "ended"),
         KmsKeyStatus(missing[0], "missing"),
     )
 
 
-def test_it_says_nothing_of_what_it_cannot_know() -> None:
+def test_a_module_omits_keys_with_unreadable_or_mismatched_metadata() -> None:
     """A head that does not open, that of another key, and those of keys that are tied elsewhere, or to nothing."""
-    tied = Tied()
-    (one, metadata), (_, other) = tied.key(shredded=1), tied.key(shredded=1)
-    elsewhere = tied.key(replace(PLACE, key="other"), shredded=1)
-    assert tied.told((one, metadata[:-1]), (one, other), elsewhere, tied.key(None, shredded=1)) == ()
+    tied = KeyStoreDomain()
+    (one, metadata), (_, other) = tied.make_bound_key(shredded=1), tied.make_bound_key(shredded=1)
+    elsewhere = tied.make_bound_key(replace(BACKING_KEY, key="other"), shredded=1)
+    assert (
+        tied.request_key_states((one, metadata[:-1]), (one, other), elsewhere, tied.make_bound_key(None, shredded=1))
+        == ()
+    )

@@ -19,202 +19,226 @@ from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
 BLUE, RED = {"colour": "blue"}, {"colour": "red"}
 
 
-class Recorded:
+class AuditedFrontEnd:
     """A front end with two keys, whose module's trail is read."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(1).with_key()
+        self.domain = ModuleDomain(1).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.keys = [self.front_end.create(), self.front_end.create()]
         self.arns = [key_arn(REGION, ACCOUNT, key) for key in self.keys]
 
-    def item(self, action: str, members: dict[str, Any], *keys: int, **changed: Any) -> WorkItem:
+    def make_item(self, action: str, members: dict[str, Any], *keys: int, **changed: Any) -> WorkItem:
         """Return a request that needs these keys."""
         records = [self.front_end.records[self.keys[place]] for place in keys]
-        return self.front_end.item(action, json.dumps(members).encode(), *records, **changed)
+        return self.front_end.make_work_item(action, json.dumps(members).encode(), *records, **changed)
 
-    def encrypt(self, **changed: Any) -> WorkItem:
+    def make_encrypt_item(self, **changed: Any) -> WorkItem:
         """Return a request to encrypt under the first key."""
-        return self.item("Encrypt", {"KeyId": self.keys[0], "Plaintext": "QQ=="} | changed, 0)
+        return self.make_item("Encrypt", {"KeyId": self.keys[0], "Plaintext": "QQ=="} | changed, 0)
 
-    def ask(self, *items: WorkItem) -> list[AuditEntry]:
+    def submit_and_read_entries(self, *items: WorkItem) -> list[AuditEntry]:
         """Send them in one frame, and return what the trail has more than before."""
-        known = len(self.entries())
+        known = len(self.read_entries())
         self.front_end.submit(*items)
-        return self.entries()[known:]
+        return self.read_entries()[known:]
 
-    def entries(self) -> list[AuditEntry]:
+    def read_entries(self) -> list[AuditEntry]:
         """Return the whole trail."""
         return list(TrailReader().read(self.domain.hosts[0].log.read(1)))
 
 
 @pytest.fixture
-def recorded() -> Recorded:
+def audit_scenario() -> AuditedFrontEnd:
     """A new domain of one module."""
-    return Recorded()
+    return AuditedFrontEnd()
 
 
-def test_a_use_says_who_did_what_with_which_key(recorded: Recorded) -> None:
+def test_an_audit_record_names_caller_operation_and_key(audit_scenario: AuditedFrontEnd) -> None:
     """And where he asked from; of the plaintext there is nothing, nor anything by which it could be guessed."""
     plaintext = b64encode(b"attack at dawn").decode()
-    item = recorded.encrypt(Plaintext=plaintext, EncryptionContext=BLUE)
-    (entry,) = recorded.ask(item)
-    assert entry.time == recorded.domain.clock.now()
-    assert entry.module == recorded.domain.hosts[0].module.identity.id
+    item = audit_scenario.make_encrypt_item(Plaintext=plaintext, EncryptionContext=BLUE)
+    (entry,) = audit_scenario.submit_and_read_entries(item)
+    assert entry.time == audit_scenario.domain.clock.now()
+    assert entry.module == audit_scenario.domain.hosts[0].module.identity.id
     assert (entry.standing.action, entry.standing.account, entry.standing.region) == ("Encrypt", ACCOUNT, REGION)
     assert entry.standing.principal == f"arn:aws:iam::{ACCOUNT}:root"
     assert entry.standing.context["aws:sourceip"] == "192.0.2.1"
-    assert entry.keys == (recorded.arns[0],)
+    assert entry.keys == (audit_scenario.arns[0],)
     assert entry.use.id == get_proof_id(item.proof)
     assert (entry.use.contexts, entry.use.code) == ((BLUE,), "")
-    trail = recorded.domain.hosts[0].log.read(1)
+    trail = audit_scenario.domain.hosts[0].log.read(1)
     assert b"attack at dawn" not in trail
     assert plaintext.encode() not in trail
     assert sha256(item.body) not in trail
 
 
-def test_a_frame_of_many_has_each_of_them(recorded: Recorded) -> None:
+def test_each_request_of_a_frame_is_recorded(audit_scenario: AuditedFrontEnd) -> None:
     """In their order, each with its own key, whatever they share."""
-    listed = recorded.item("ListKeys", {})
-    second = recorded.item("Encrypt", {"KeyId": recorded.keys[1], "Plaintext": "QQ=="}, 1)
-    entries = recorded.ask(recorded.encrypt(), second, listed, recorded.encrypt(EncryptionContext=RED))
-    first, other = ((arn,) for arn in recorded.arns)
+    listed = audit_scenario.make_item("ListKeys", {})
+    second = audit_scenario.make_item("Encrypt", {"KeyId": audit_scenario.keys[1], "Plaintext": "QQ=="}, 1)
+    entries = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_encrypt_item(), second, listed, audit_scenario.make_encrypt_item(EncryptionContext=RED)
+    )
+    first, other = ((arn,) for arn in audit_scenario.arns)
     assert [entry.keys for entry in entries] == [first, other, (), first]
     assert [entry.standing.action for entry in entries] == ["Encrypt", "Encrypt", "ListKeys", "Encrypt"]
     assert entries[-1].use.contexts == (RED,)
 
 
-def test_what_is_refused_is_written_down_too(recorded: Recorded) -> None:
+def test_failed_requests_are_recorded_too(audit_scenario: AuditedFrontEnd) -> None:
     """With the error: a stranger who is denied, and who asks for what cannot be."""
     stranger = f"arn:aws:iam::{ACCOUNT}:user/stranger"
-    denied = recorded.item("Encrypt", {"KeyId": recorded.keys[0], "Plaintext": "QQ=="}, 0, principal=stranger)
-    entries = recorded.ask(denied, recorded.encrypt(EncryptionAlgorithm="RSAES_OAEP_SHA_1"), recorded.encrypt(KeyId=1))
+    denied = audit_scenario.make_item(
+        "Encrypt", {"KeyId": audit_scenario.keys[0], "Plaintext": "QQ=="}, 0, principal=stranger
+    )
+    entries = audit_scenario.submit_and_read_entries(
+        denied,
+        audit_scenario.make_encrypt_item(EncryptionAlgorithm="RSAES_OAEP_SHA_1"),
+        audit_scenario.make_encrypt_item(KeyId=1),
+    )
     assert [entry.use.code for entry in entries] == [
         "AccessDeniedException",
         "InvalidKeyUsageException",
         "SerializationException",
     ]
     assert entries[0].standing.principal == stranger
-    assert [entry.keys for entry in entries] == [(recorded.arns[0],), (recorded.arns[0],), ()]
+    assert [entry.keys for entry in entries] == [(audit_scenario.arns[0],), (audit_scenario.arns[0],), ()]
 
 
-def test_what_another_region_refuses_names_the_key_there(recorded: Recorded) -> None:
+def test_a_denial_in_another_region_is_recorded_with_that_regions_key(audit_scenario: AuditedFrontEnd) -> None:
     """Where a request concerns two regions, the modules of both write down which of their keys was asked for."""
-    key = recorded.front_end.create(MultiRegion=True)
+    key = audit_scenario.front_end.create(MultiRegion=True)
     body = json.dumps({"KeyId": key, "PrimaryRegion": REGION}).encode()
     stranger = f"arn:aws:iam::{ACCOUNT}:user/stranger"
     signed = {"principal": stranger, "region": "us-east-1", "other_region": REGION}
-    (entry,) = recorded.ask(
-        recorded.front_end.item("UpdatePrimaryRegion", body, recorded.front_end.records[key], **signed)
+    (entry,) = audit_scenario.submit_and_read_entries(
+        audit_scenario.front_end.make_work_item(
+            "UpdatePrimaryRegion", body, audit_scenario.front_end.records[key], **signed
+        )
     )
     assert (entry.keys, entry.use.code) == ((key_arn(REGION, ACCOUNT, key),), "AccessDeniedException")
 
 
-def test_policies_and_tags_are_not_written_down(recorded: Recorded) -> None:
+def test_policies_and_tags_are_not_recorded(audit_scenario: AuditedFrontEnd) -> None:
     """They may be long, and come with each request of a user."""
     policies = ('{"Statement": "secret thoughts"}',)
     attached = IdentityPolicyClaims("AIDAEXAMPLE", "", policies, policies[0], policies)
     context = {"aws:sourceip": "192.0.2.1", "aws:principaltag/team": "secret thoughts"}
     user = f"arn:aws:iam::{ACCOUNT}:user/ada"
     stated = {"principal": user, "attached": attached, "context": context, "account_policies": policies}
-    (entry,) = recorded.ask(recorded.item("ListKeys", {}, **stated))
+    (entry,) = audit_scenario.submit_and_read_entries(audit_scenario.make_item("ListKeys", {}, **stated))
     assert entry.standing.attached == IdentityPolicyClaims("AIDAEXAMPLE", "", (), "", ())
     assert entry.standing.account_policies == ()
     assert entry.standing.context == {"aws:sourceip": "192.0.2.1"}
-    assert b"secret thoughts" not in recorded.domain.hosts[0].log.read(1)
+    assert b"secret thoughts" not in audit_scenario.domain.hosts[0].log.read(1)
 
 
-def test_nobody_fills_the_trail_with_contexts_that_cannot_be(recorded: Recorded) -> None:
+def test_oversized_encryption_contexts_do_not_fill_the_audit_trail(audit_scenario: AuditedFrontEnd) -> None:
     """A request that is refused for the length of its encryption context leaves no more than another."""
-    log = recorded.domain.hosts[0].log
+    log = audit_scenario.domain.hosts[0].log
     before = len(log.read(1))
-    (entry,) = recorded.ask(recorded.encrypt(EncryptionContext={"a": "a" * 8192}))
+    (entry,) = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_encrypt_item(EncryptionContext={"a": "a" * 8192})
+    )
     assert (entry.use.contexts, entry.use.code) == (({},), "ValidationException")
     assert len(log.read(1)) - before < 1000
     longest = {"a": "a" * 8191}
-    (entry,) = recorded.ask(recorded.encrypt(EncryptionContext=longest))
+    (entry,) = audit_scenario.submit_and_read_entries(audit_scenario.make_encrypt_item(EncryptionContext=longest))
     assert (entry.use.contexts, entry.use.code) == ((longest,), "")
 
 
 @pytest.mark.parametrize("places", [(1,), (0, 0), (0, 1)])
-def test_a_front_end_cannot_have_others_ask_for_keys(recorded: Recorded, places: tuple[int, ...]) -> None:
+def test_a_front_end_cannot_add_unrequested_keys_to_an_audit_record(
+    audit_scenario: AuditedFrontEnd, places: tuple[int, ...]
+) -> None:
     """Records that the request does not name are refused, and are not said to be asked for."""
-    (entry,) = recorded.ask(recorded.item("Encrypt", {"KeyId": recorded.keys[0], "Plaintext": "QQ=="}, *places))
+    (entry,) = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_item("Encrypt", {"KeyId": audit_scenario.keys[0], "Plaintext": "QQ=="}, *places)
+    )
     assert (entry.keys, entry.use.code) == ((), "KMSInternalException")
 
 
-def test_nobody_is_named_who_did_not_ask(recorded: Recorded) -> None:
+def test_the_principal_of_an_invalid_proof_is_not_recorded(audit_scenario: AuditedFrontEnd) -> None:
     """A proof that does not hold is no request of whom it names."""
-    item = recorded.encrypt()
+    item = audit_scenario.make_encrypt_item()
     forged = msgspec.structs.replace(item, proof=item.proof[:-1] + bytes((item.proof[-1] ^ 1,)))
-    assert recorded.ask(forged) == []
+    assert audit_scenario.submit_and_read_entries(forged) == []
 
 
-def test_what_a_key_store_has_to_do_first_is_written_down_when_it_is_done(
-    recorded: Recorded, monkeypatch: pytest.MonkeyPatch
+def test_a_request_that_needs_a_key_store_is_recorded_when_it_completes(
+    audit_scenario: AuditedFrontEnd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The request comes again with the answer, and is one use."""
 
     def ordering(size: int) -> bytearray:
         raise KeyStoreRequired(b"order")
 
-    item = recorded.item("GenerateDataKey", {"KeyId": recorded.keys[0], "KeySpec": "AES_256"}, 0)
+    item = audit_scenario.make_item("GenerateDataKey", {"KeyId": audit_scenario.keys[0], "KeySpec": "AES_256"}, 0)
     with monkeypatch.context() as first:
-        first.setattr(recorded.domain.hosts[0].module.vault, "generate_random", ordering)
-        assert recorded.ask(item) == []
-    assert [entry.use.id for entry in recorded.ask(item)] == [get_proof_id(item.proof)]
+        first.setattr(audit_scenario.domain.hosts[0].module.vault, "generate_random", ordering)
+        assert audit_scenario.submit_and_read_entries(item) == []
+    assert [entry.use.id for entry in audit_scenario.submit_and_read_entries(item)] == [get_proof_id(item.proof)]
 
 
-def test_each_key_has_its_own_context(recorded: Recorded) -> None:
+def test_each_key_has_its_own_context(audit_scenario: AuditedFrontEnd) -> None:
     """ReEncrypt opens with one and seals with the other."""
-    (outcome,) = recorded.front_end.submit(recorded.encrypt(EncryptionContext=BLUE))
+    (outcome,) = audit_scenario.front_end.submit(audit_scenario.make_encrypt_item(EncryptionContext=BLUE))
     members = {
         "CiphertextBlob": json.loads(bytes(outcome.body))["CiphertextBlob"],
         "SourceEncryptionContext": BLUE,
-        "DestinationKeyId": recorded.keys[1],
+        "DestinationKeyId": audit_scenario.keys[1],
         "DestinationEncryptionContext": RED,
     }
-    (entry,) = recorded.ask(recorded.item("ReEncrypt", members, 0, 1))
-    assert (entry.keys, entry.use.contexts) == (tuple(recorded.arns), (BLUE, RED))
+    (entry,) = audit_scenario.submit_and_read_entries(audit_scenario.make_item("ReEncrypt", members, 0, 1))
+    assert (entry.keys, entry.use.contexts) == (tuple(audit_scenario.arns), (BLUE, RED))
 
 
-def test_a_key_that_is_made_is_named(recorded: Recorded) -> None:
+def test_the_audit_record_of_create_key_names_the_new_key(audit_scenario: AuditedFrontEnd) -> None:
     """Nobody asked for it by its name, for it had none."""
-    (entry,) = recorded.ask(recorded.item("CreateKey", {}))
-    (made,) = set(recorded.front_end.records) - set(recorded.keys)
+    (entry,) = audit_scenario.submit_and_read_entries(audit_scenario.make_item("CreateKey", {}))
+    (made,) = set(audit_scenario.front_end.records) - set(audit_scenario.keys)
     assert (entry.keys, entry.use.contexts) == ((key_arn(REGION, ACCOUNT, made),), ())
 
 
-def test_a_page_of_keys_names_none(recorded: Recorded) -> None:
+def test_the_audit_record_of_a_listing_names_no_key(audit_scenario: AuditedFrontEnd) -> None:
     """Whoever lists what there is has used no key."""
     principal = f"arn:aws:iam::{ACCOUNT}:user/clerk"
-    grant = {"KeyId": recorded.keys[0], "GranteePrincipal": principal, "RetiringPrincipal": principal}
-    recorded.ask(recorded.item("CreateGrant", grant | {"Operations": ["Encrypt"]}, 0))
-    (entry,) = recorded.ask(recorded.item("ListRetirableGrants", {"RetiringPrincipal": principal}, 0))
+    grant = {"KeyId": audit_scenario.keys[0], "GranteePrincipal": principal, "RetiringPrincipal": principal}
+    audit_scenario.submit_and_read_entries(
+        audit_scenario.make_item("CreateGrant", grant | {"Operations": ["Encrypt"]}, 0)
+    )
+    (entry,) = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_item("ListRetirableGrants", {"RetiringPrincipal": principal}, 0)
+    )
     assert (entry.keys, entry.use.code) == ((), "")
 
 
-def test_a_batch_is_one_use_with_what_each_item_was(recorded: Recorded) -> None:
+def test_a_batch_is_one_audit_record_with_details_for_each_item(audit_scenario: AuditedFrontEnd) -> None:
     """The encryption context of each item, and the error of each that failed."""
     item = {"Plaintext": "QQ=="}
     sent = [item | {"EncryptionContext": BLUE}, item, item | {"EncryptionContext": {"x": "x" * 9000}}]
-    (entry,) = recorded.ask(recorded.item("Keystead.EncryptBatch", {"KeyId": recorded.keys[0], "Items": sent}, 0))
-    assert (entry.keys, entry.use.contexts) == ((recorded.arns[0],), (BLUE, {}, {}))
+    (entry,) = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_item("Keystead.EncryptBatch", {"KeyId": audit_scenario.keys[0], "Items": sent}, 0)
+    )
+    assert (entry.keys, entry.use.contexts) == ((audit_scenario.arns[0],), (BLUE, {}, {}))
     assert entry.use.code == "ValidationException (items 3)"
     event = build_cloudtrail_event(entry)
     assert (event.event_name, event.error_code) == ("Keystead.EncryptBatch", "ValidationException (items 3)")
     assert event.request_parameters == {"encryptionContexts": (BLUE, {}, {})}
 
 
-def test_a_batch_for_several_keys_is_a_use_of_each(recorded: Recorded) -> None:
+def test_a_batch_for_several_keys_is_recorded_for_each_key(audit_scenario: AuditedFrontEnd) -> None:
     """Whoever looks for the uses of a key finds the contexts of its own items, and which of them failed."""
     sent = [
-        {"Plaintext": "QQ==", "KeyId": recorded.keys[key], "EncryptionContext": context}
+        {"Plaintext": "QQ==", "KeyId": audit_scenario.keys[key], "EncryptionContext": context}
         for key, context in ((0, BLUE), (1, {"x": "x" * 9000}), (0, RED), (1, RED))
     ]
-    entries = recorded.ask(recorded.item("Keystead.EncryptBatch", {"Items": sent}, 0, 1))
+    entries = audit_scenario.submit_and_read_entries(
+        audit_scenario.make_item("Keystead.EncryptBatch", {"Items": sent}, 0, 1)
+    )
     assert [(entry.keys, entry.use.contexts, entry.use.code) for entry in entries] == [
-        ((recorded.arns[0],), (BLUE, RED), ""),
-        ((recorded.arns[1],), ({}, RED), "ValidationException (items 1)"),
+        ((audit_scenario.arns[0],), (BLUE, RED), ""),
+        ((audit_scenario.arns[1],), ({}, RED), "ValidationException (items 1)"),
     ]
     assert len({entry.use.id for entry in entries}) == 1

@@ -10,19 +10,19 @@ from keystead.core.protocols.module_session.messages import RotateDue, Scheduled
 from keystead.identifiers import KeyId
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-DAY = 86_400_000
-PLAIN = base64.b64encode(b"attack at dawn").decode()
+DAY_MS = 86_400_000
+PLAINTEXT = base64.b64encode(b"attack at dawn").decode()
 
 
-class Rotating:
+class KeyRotationScenario:
     """A domain with a key that rotates every 90 days."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(2).with_key()
+        self.domain = ModuleDomain(2).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.key: KeyId = self.front_end.create()
         body = json.dumps({"KeyId": self.key, "RotationPeriodInDays": 90}).encode()
-        assert self.front_end.single("EnableKeyRotation", body, self.record).code == ""
+        assert self.front_end.submit_one("EnableKeyRotation", body, self.record).code == ""
 
     def attach(self) -> None:
         """Negotiate a new session after the clock advanced."""
@@ -34,7 +34,7 @@ class Rotating:
         """The key's stored record."""
         return self.front_end.records[self.key]
 
-    def key_metadata(self) -> KeyMetadata:
+    def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
         return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
 
@@ -47,35 +47,39 @@ class Rotating:
 
 def test_only_due_keys_are_rotated() -> None:
     """Results are in the order of the keys. Malformed records are skipped."""
-    it = Rotating()
+    it = KeyRotationScenario()
     other = it.front_end.create()
     heads = (b"no head", it.front_end.records[other].head, it.record.head)
     assert it.rotate(*heads) == (None, None, None)
-    it.domain.clock.time += 90 * DAY
+    it.domain.clock.time += 90 * DAY_MS
     nothing, neither, change = it.rotate(*heads)
     assert (nothing, neither) == (None, None)
     assert isinstance(change, KeyTransaction)
     assert change.aliases == ()
-    due = it.key_metadata().rotation_due
+    due = it.decrypt_metadata().rotation_due
     it.front_end.apply(change)
     assert it.rotate() == (None,)
-    (event,) = it.domain.hosts[1].event_log.events("key rotated")
+    (event,) = it.domain.hosts[1].event_log.find_events("key rotated")
     assert (event["key"], event["due"]) == (it.key, due)
 
 
 def test_a_member_whose_clock_is_behind_rotates_nothing() -> None:
     """The coordinator asks again later."""
-    it = Rotating()
-    it.domain.clock.time += 90 * DAY - 1
+    it = KeyRotationScenario()
+    it.domain.clock.time += 90 * DAY_MS - 1
     assert it.rotate() == (None,)
 
 
 def test_versions_survive_restarts_and_the_rotation_of_domain_keys() -> None:
     """Ciphertexts of every version decrypt."""
-    it = Rotating()
-    blobs = [it.front_end.answer("Encrypt", {"KeyId": it.key, "Plaintext": PLAIN}, it.record)["CiphertextBlob"]]
+    it = KeyRotationScenario()
+    blobs = [
+        it.front_end.call_successfully("Encrypt", {"KeyId": it.key, "Plaintext": PLAINTEXT}, it.record)[
+            "CiphertextBlob"
+        ]
+    ]
     for change in (False, True):
-        it.domain.clock.time += 90 * DAY
+        it.domain.clock.time += 90 * DAY_MS
         if change:
             it.domain.change(AddDomainKey())
         (made,) = it.rotate()
@@ -86,7 +90,11 @@ def test_versions_survive_restarts_and_the_rotation_of_domain_keys() -> None:
         for host in it.domain.hosts:
             host.start()
         it.attach()
-        blobs.append(it.front_end.answer("Encrypt", {"KeyId": it.key, "Plaintext": PLAIN}, it.record)["CiphertextBlob"])
+        blobs.append(
+            it.front_end.call_successfully("Encrypt", {"KeyId": it.key, "Plaintext": PLAINTEXT}, it.record)[
+                "CiphertextBlob"
+            ]
+        )
     for blob in blobs:
-        assert it.front_end.answer("Decrypt", {"CiphertextBlob": blob}, it.record)["Plaintext"] == PLAIN
-    assert [version.kind for version in it.key_metadata().versions] == ["CREATED", "AUTOMATIC", "AUTOMATIC"]
+        assert it.front_end.call_successfully("Decrypt", {"CiphertextBlob": blob}, it.record)["Plaintext"] == PLAINTEXT
+    assert [version.kind for version in it.decrypt_metadata().versions] == ["CREATED", "AUTOMATIC", "AUTOMATIC"]

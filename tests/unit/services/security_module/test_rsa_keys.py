@@ -16,10 +16,10 @@ from keystead.services.security_module.vault.rsa_keys import (
     BackgroundWorker,
     RsaKeyPool,
 )
-from tests.simulators.fixed_rsa_keys import private_key
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key
 
 
-def test_without_a_background_keys_are_generated_on_demand() -> None:
+def test_without_a_background_worker_keys_are_generated_on_demand() -> None:
     """Each key is different."""
     keys = RsaKeyPool()
     with keys.take_key("RSA_2048") as one, keys.take_key("RSA_2048") as other:
@@ -27,7 +27,7 @@ def test_without_a_background_keys_are_generated_on_demand() -> None:
         assert derive_public_key("RSA_2048", one.view) != derive_public_key("RSA_2048", other.view)
 
 
-def test_keys_are_kept_ready_once_one_was_asked_for() -> None:
+def test_keys_are_pregenerated_after_the_first_request() -> None:
     """Only of the same spec. Before that, a module spends no time on them."""
     jobs: list[Callable[[], None]] = []
     keys = RsaKeyPool(jobs.append, lambda _: None)
@@ -85,19 +85,19 @@ def test_a_valid_key_is_checked_once() -> None:
     jobs: list[Callable[[], None]] = []
     keys = RsaKeyPool(jobs.append)
     for _ in range(3):
-        keys.validate_key("RSA_3072", private_key())
+        keys.validate_key("RSA_3072", load_fixed_private_key())
     with pytest.raises(NotReady):
-        keys.validate_key("RSA_3072", private_key("bob"))
-    keys.validate_key("RSA_3072", private_key())
+        keys.validate_key("RSA_3072", load_fixed_private_key("bob"))
+    keys.validate_key("RSA_3072", load_fixed_private_key())
 
 
 def test_an_invalid_key_stays_invalid() -> None:
     """And a valid key is valid for one spec only."""
     keys = RsaKeyPool()
-    keys.validate_key("RSA_3072", private_key())
+    keys.validate_key("RSA_3072", load_fixed_private_key())
     for _ in range(2):
         with pytest.raises(FormatError):
-            keys.validate_key("RSA_4096", private_key())
+            keys.validate_key("RSA_4096", load_fixed_private_key())
 
 
 def test_a_background_worker_runs_jobs_in_order() -> None:

@@ -13,7 +13,7 @@ from tests.simulators.memory_root_slots import MemorySlotDomain
 
 
 @pytest.fixture
-def life() -> CopiedDomain:
+def shredding_scenario() -> CopiedDomain:
     """Two keys, one of them shredded, after the drop of the domain key that both were created under."""
     life = CopiedDomain()
     life.shred()
@@ -22,24 +22,24 @@ def life() -> CopiedDomain:
     return life
 
 
-def test_a_shredded_key_cannot_be_recovered_from_any_copies(life: CopiedDomain) -> None:
+def test_a_shredded_key_cannot_be_recovered_from_any_copies(shredding_scenario: CopiedDomain) -> None:
     """Of databases, tokens, disks and logs of all times, and present memory. They do open the other key."""
-    attacker = life.attacker()
+    attacker = shredding_scenario.make_attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
-    assert attacker.decrypts(life.ciphertexts[life.closed]) is None
-    assert life.closed not in attacker.materials
-    assert life.old not in attacker.domain_keys
-    assert life.status() == "SHRED_COMPLETE"
+    assert attacker.try_decrypt(shredding_scenario.ciphertexts[shredding_scenario.kept]) == SECRET_PLAINTEXT
+    assert attacker.try_decrypt(shredding_scenario.ciphertexts[shredding_scenario.closed]) is None
+    assert shredding_scenario.closed not in attacker.materials
+    assert shredding_scenario.old not in attacker.domain_keys
+    assert shredding_scenario.read_shredding_status() == "SHRED_COMPLETE"
 
 
-def test_an_old_disk_with_its_root_slot_recovers_the_key(life: CopiedDomain) -> None:
+def test_an_old_disk_with_its_root_slot_recovers_the_key(shredding_scenario: CopiedDomain) -> None:
     """As the receipt warns for slots of the kind FILE. It also shows that the attacker is effective."""
-    attacker = life.attacker()
-    attacker.take_disk(life.disks[0], with_root_slots=True)
+    attacker = shredding_scenario.make_attacker()
+    attacker.take_disk(shredding_scenario.disks[0], with_root_slots=True)
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
-    assert life.old in attacker.domain_keys
+    assert attacker.try_decrypt(shredding_scenario.ciphertexts[shredding_scenario.closed]) == SECRET_PLAINTEXT
+    assert shredding_scenario.old in attacker.domain_keys
 
 
 def test_with_slots_in_memory_no_disk_image_recovers_the_key() -> None:
@@ -48,31 +48,31 @@ def test_with_slots_in_memory_no_disk_image_recovers_the_key() -> None:
     With the secrets that one escrow held before the drop, the same attack succeeds.
     """
     domain, kept_before = MemorySlotDomain(), Attacker()
-    life = CopiedDomain(domain.with_key())
+    life = CopiedDomain(domain.install_domain_key())
     life.shred()
     life.rotate()
     domain.hosts[1].start()  # so that its root secret was on its way once more
     kept_before.take_memory(domain.keepers["module-2"])
     life.drop(life.old)
-    attacker = life.attacker()
+    attacker = life.make_attacker()
     for image in life.disks:
         attacker.take_disk(image, with_root_slots=True)
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
-    assert attacker.decrypts(life.ciphertexts[life.closed]) is None
+    assert attacker.try_decrypt(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
+    assert attacker.try_decrypt(life.ciphertexts[life.closed]) is None
     assert life.old not in attacker.domain_keys
-    assert life.status() == "SHRED_COMPLETE"
+    assert life.read_shredding_status() == "SHRED_COMPLETE"
     assert {holder.slot for holder in life.domain.state.list_recipients_of_domain_key(life.old)} == {
         RootSecretStorageKind.MEMORY
     }
     attacker.keys |= kept_before.keys
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
+    assert attacker.try_decrypt(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
 def test_with_slots_in_memory_disks_alone_recover_nothing() -> None:
     """Not even keys that were not shredded."""
-    life = CopiedDomain(MemorySlotDomain().with_key())
+    life = CopiedDomain(MemorySlotDomain().install_domain_key())
     attacker = Attacker()
     for image in life.disks:
         attacker.take_disk(image, with_root_slots=True)
@@ -83,13 +83,13 @@ def test_with_slots_in_memory_disks_alone_recover_nothing() -> None:
     assert attacker.sealing.keys() | attacker.materials.keys() == set()
 
 
-def test_a_member_s_memory_opens_active_keys(life: CopiedDomain) -> None:
+def test_a_member_s_memory_opens_active_keys(shredding_scenario: CopiedDomain) -> None:
     """Without any disk."""
     attacker = Attacker()
-    attacker.take_memory(life.domain.hosts[1].module)
-    attacker.take_records(life.records)
+    attacker.take_memory(shredding_scenario.domain.hosts[1].module)
+    attacker.take_records(shredding_scenario.records)
     attacker.attack()
-    assert set(attacker.materials) == {life.kept}
+    assert set(attacker.materials) == {shredding_scenario.kept}
 
 
 def test_before_the_drop_a_member_s_disks_recover_the_key() -> None:
@@ -98,18 +98,30 @@ def test_before_the_drop_a_member_s_disks_recover_the_key() -> None:
     life.shred()
     life.rotate()
     life.change(RetireDomainKey(life.old))
-    attacker = life.attacker()
+    attacker = life.make_attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
+    assert attacker.try_decrypt(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
-def test_only_the_tokens_of_marked_keys_are_left_behind(life: CopiedDomain) -> None:
+def test_only_the_tokens_of_marked_keys_are_left_behind(shredding_scenario: CopiedDomain) -> None:
     """The other key is rewrapped and works."""
-    shredded, kept = (life.front_end.records[key] for key in (life.closed, life.kept))
-    assert read_domain_key_id(shredded.head) == read_domain_key_id(kept.head) == life.domain.state.newest_key_id
-    assert {read_domain_key_id(token) for token in shredded.tokens.values()} == {life.old}
-    assert {read_domain_key_id(token) for token in kept.tokens.values()} == {life.domain.state.newest_key_id}
-    answer = life.execute("Decrypt", life.kept, CiphertextBlob=base64.b64encode(life.ciphertexts[life.kept]).decode())
+    shredded, kept = (
+        shredding_scenario.front_end.records[key] for key in (shredding_scenario.closed, shredding_scenario.kept)
+    )
+    assert (
+        read_domain_key_id(shredded.head)
+        == read_domain_key_id(kept.head)
+        == shredding_scenario.domain.state.newest_key_id
+    )
+    assert {read_domain_key_id(token) for token in shredded.tokens.values()} == {shredding_scenario.old}
+    assert {read_domain_key_id(token) for token in kept.tokens.values()} == {
+        shredding_scenario.domain.state.newest_key_id
+    }
+    answer = shredding_scenario.execute(
+        "Decrypt",
+        shredding_scenario.kept,
+        CiphertextBlob=base64.b64encode(shredding_scenario.ciphertexts[shredding_scenario.kept]).decode(),
+    )
     assert base64.b64decode(answer["Plaintext"]) == SECRET_PLAINTEXT
 
 
@@ -121,10 +133,16 @@ def test_shredding_awaits_every_domain_key_of_the_key() -> None:
     life.shred()
     life.rotate()
     life.drop(second)
-    attacker = life.attacker()
+    attacker = life.make_attacker()
     attacker.attack()
-    assert (attacker.decrypts(life.ciphertexts[life.closed]), life.status()) == (SECRET_PLAINTEXT, "SHRED_PENDING")
+    assert (attacker.try_decrypt(life.ciphertexts[life.closed]), life.read_shredding_status()) == (
+        SECRET_PLAINTEXT,
+        "SHRED_PENDING",
+    )
     life.drop(life.old)
-    attacker = life.attacker()
+    attacker = life.make_attacker()
     attacker.attack()
-    assert (attacker.decrypts(life.ciphertexts[life.closed]), life.status()) == (None, "SHRED_COMPLETE")
+    assert (attacker.try_decrypt(life.ciphertexts[life.closed]), life.read_shredding_status()) == (
+        None,
+        "SHRED_COMPLETE",
+    )

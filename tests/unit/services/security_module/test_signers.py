@@ -24,15 +24,15 @@ from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
 from tests.simulators.signers import Signer
 
 OWNER, SPARE, STRANGER = Signer(1), Signer(2), Signer(3)
-ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+P256_CURVE_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 TEXT = base64.b64encode(b"attack at dawn").decode()
-GRANTED = {"GranteePrincipal": f"arn:aws:iam::{ACCOUNT}:root", "Operations": ["Decrypt"]}
-DIGEST = {"MacAlgorithm": "HMAC_SHA_256"}
-SIGNATURE = {"SigningAlgorithm": "ECDSA_SHA_256"}
+GRANT_MEMBERS = {"GranteePrincipal": f"arn:aws:iam::{ACCOUNT}:root", "Operations": ["Decrypt"]}
+MAC_MEMBERS = {"MacAlgorithm": "HMAC_SHA_256"}
+SIGNATURE_MEMBERS = {"SigningAlgorithm": "ECDSA_SHA_256"}
 REQUESTS: dict[str, dict[str, Any]] = {
     "CancelKeyDeletion": {},
     "CreateAlias": {"AliasName": "alias/mine", "TargetKeyId": ""},
-    "CreateGrant": GRANTED,
+    "CreateGrant": GRANT_MEMBERS,
     "Decapsulate": {"EncapsulationAlgorithm": "ML_KEM", "SharedSecretCiphertextBlob": TEXT},
     "Decrypt": {"CiphertextBlob": ""},
     "DeleteAlias": {"AliasName": "alias/owned"},
@@ -48,7 +48,7 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "GenerateDataKeyPair": {"KeyPairSpec": "ECC_NIST_P256"},
     "GenerateDataKeyPairWithoutPlaintext": {"KeyPairSpec": "ECC_NIST_P256"},
     "GenerateDataKeyWithoutPlaintext": {"KeySpec": "AES_256"},
-    "GenerateMac": {"Message": TEXT} | DIGEST,
+    "GenerateMac": {"Message": TEXT} | MAC_MEMBERS,
     "ImportKeyMaterial": {"ImportToken": TEXT, "EncryptedKeyMaterial": TEXT},
     "Keystead.ConfirmHandover": {"SealedKeyDigest": "0" * 64},
     "Keystead.CreateKey": {"KeyId": "owned"},
@@ -72,28 +72,35 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "RevokeGrant": {"GrantId": "0" * 64},
     "RotateKeyOnDemand": {},
     "ScheduleKeyDeletion": {},
-    "Sign": {"Message": TEXT} | SIGNATURE,
+    "Sign": {"Message": TEXT} | SIGNATURE_MEMBERS,
     "TagResource": {"Tags": [{"TagKey": "team", "TagValue": "red"}]},
     "UntagResource": {"TagKeys": ["team"]},
     "UpdateAlias": {"AliasName": "alias/owned", "TargetKeyId": ""},
     "UpdateKeyDescription": {"Description": "mine"},
     "UpdatePrimaryRegion": {"PrimaryRegion": "eu-west-1"},
-    "Verify": {"Message": TEXT, "Signature": TEXT} | SIGNATURE,
-    "VerifyMac": {"Message": TEXT, "Mac": TEXT} | DIGEST,
+    "Verify": {"Message": TEXT, "Signature": TEXT} | SIGNATURE_MEMBERS,
+    "VerifyMac": {"Message": TEXT, "Mac": TEXT} | MAC_MEMBERS,
 }
 """A request for each operation that uses or changes a key. Empty texts stand for key, policy and ciphertext."""
-WITHOUT_KEY = {
+KEYLESS_OPERATIONS = {
     *("ConnectCustomKeyStore", "CreateCustomKeyStore", "CreateKey", "DeleteCustomKeyStore"),
     *("DisconnectCustomKeyStore", "GenerateRandom", "UpdateCustomKeyStore"),
 }
-ON_KMIP_OBJECTS = {name for name in KMIP_OPERATIONS if OPERATIONS[name].effect != "reading"}
+KMIP_OBJECT_OPERATIONS = {name for name in KMIP_OPERATIONS if OPERATIONS[name].effect != "reading"}
 """They reach only keys that they have created, which never have signers."""
-UNNAMED = {"CreateAlias", "DeleteAlias", "UpdateAlias", "ReEncrypt", "Keystead.ReKey", "Keystead.ReKeyBatch"}
+OPERATIONS_WITHOUT_KEY_ID = {
+    "CreateAlias",
+    "DeleteAlias",
+    "UpdateAlias",
+    "ReEncrypt",
+    "Keystead.ReKey",
+    "Keystead.ReKeyBatch",
+}
 """Operations without the member ``KeyId``."""
-ON_TWO_KEYS = {"ReEncrypt", "UpdateAlias"}
+TWO_KEY_OPERATIONS = {"ReEncrypt", "UpdateAlias"}
 
 
-def policy_of(*signers: Signer) -> str:
+def make_signers_policy(*signers: Signer) -> str:
     """Return a policy that names these signers, and lets the root user do everything without them.
 
     So nothing but the demand in the key's head can refuse.
@@ -109,16 +116,16 @@ def policy_of(*signers: Signer) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": [allowed, *named]})
 
 
-class Captured:
+class CompromisedServices:
     """A captured front end and authentication service, and a key that two signers own."""
 
     def __init__(self) -> None:
-        self.domain = ModuleDomain(1).with_key()
+        self.domain = ModuleDomain(1).install_domain_key()
         self.front_end = FrontEnd(self.domain)
-        self.policy = policy_of(OWNER, SPARE)
+        self.policy = make_signers_policy(OWNER, SPARE)
         self.key = self.create(Policy=self.policy)
-        self.ask("CreateAlias", {"AliasName": "alias/owned", "TargetKeyId": self.key}, OWNER)
-        self.ciphertext = self.answer("Encrypt", {"KeyId": self.key, "Plaintext": TEXT}, OWNER)["CiphertextBlob"]
+        self.try_execute("CreateAlias", {"AliasName": "alias/owned", "TargetKeyId": self.key}, OWNER)
+        self.ciphertext = self.execute("Encrypt", {"KeyId": self.key, "Plaintext": TEXT}, OWNER)["CiphertextBlob"]
 
     @property
     def record(self) -> KeyRecord:
@@ -127,164 +134,212 @@ class Captured:
 
     def create(self, signer: Signer | None = OWNER, **members: Any) -> KeyId:
         """Create a key."""
-        return KeyId(self.front_end.answer("CreateKey", members, signer=signer)["KeyMetadata"]["KeyId"])
+        return KeyId(self.front_end.call_successfully("CreateKey", members, signer=signer)["KeyMetadata"]["KeyId"])
 
-    def ask(self, action: str, members: dict[str, Any], signer: Signer | None = None, **claims: Any) -> WorkItemResult:
+    def try_execute(
+        self, action: str, members: dict[str, Any], signer: Signer | None = None, **claims: Any
+    ) -> WorkItemResult:
         """Return the outcome of a request for the key."""
-        records = [self.record] * (2 if action in ON_TWO_KEYS else 1)
-        return self.front_end.single(action, json.dumps(members).encode(), *records, signer=signer, **claims)
+        records = [self.record] * (2 if action in TWO_KEY_OPERATIONS else 1)
+        return self.front_end.submit_one(action, json.dumps(members).encode(), *records, signer=signer, **claims)
 
-    def answer(self, action: str, members: dict[str, Any], signer: Signer | None = None) -> dict[str, Any]:
+    def execute(self, action: str, members: dict[str, Any], signer: Signer | None = None) -> dict[str, Any]:
         """Return the answer to a request that must succeed."""
-        return self.front_end.answer(action, members, self.record, signer=signer)
+        return self.front_end.call_successfully(action, members, self.record, signer=signer)
 
-    def prove(self, action: str, body: bytes, signature: bytes, **claims: Any) -> WorkItemResult:
+    def submit_with_new_proof(self, action: str, body: bytes, signature: bytes, **claims: Any) -> WorkItemResult:
         """Submit something that the owner signed with a new proof, as only an authentication service can make one."""
-        proof = self.front_end.prover.prove(self.front_end.claims(action, body, **claims), signature)
+        proof = self.front_end.prover.prove(self.front_end.make_claims(action, body, **claims), signature)
         (outcome,) = self.front_end.submit(WorkItem(proof, body, (self.record,)))
         return outcome
 
-    def refusals(self) -> list[str]:
+    def list_logged_refusals(self) -> list[str]:
         """Return the types of logged refusals."""
-        return [event["kind"] for event in self.domain.hosts[0].event_log.events("items refused")]
+        return [event["kind"] for event in self.domain.hosts[0].event_log.find_events("items refused")]
 
 
 @pytest.fixture
-def captured() -> Captured:
+def compromised_services() -> CompromisedServices:
     """A domain with one module, and a key with signers."""
-    return Captured()
+    return CompromisedServices()
 
 
 def test_every_operation_that_uses_or_changes_keys_is_tried() -> None:
     """All others read what is stored, or are about no key."""
-    assert REQUESTS.keys() | WITHOUT_KEY | ON_KMIP_OBJECTS == {
+    assert REQUESTS.keys() | KEYLESS_OPERATIONS | KMIP_OBJECT_OPERATIONS == {
         name for name, row in OPERATIONS.items() if row.effect != "reading"
     }
 
 
 @pytest.fixture(scope="module")
-def shared() -> Captured:
+def shared_services() -> CompromisedServices:
     """As ``captured``, for tests that change nothing."""
-    return Captured()
+    return CompromisedServices()
 
 
-def completed(captured: Captured, action: str) -> dict[str, Any]:
+def make_request_members(captured: CompromisedServices, action: str) -> dict[str, Any]:
     """Return the members of a request for the key."""
     filled = {"TargetKeyId": captured.key, "DestinationKeyId": captured.key, "Policy": captured.policy}
     filled["CiphertextBlob"] = captured.ciphertext
     members = {name: filled.get(name, "") if value == "" else value for name, value in REQUESTS[action].items()}
     if any("CiphertextBlob" in item for item in members.get("Items", ())):
         members["Items"] = [{"CiphertextBlob": captured.ciphertext}]
-    return members if action in UNNAMED else {"KeyId": captured.key} | members
+    return members if action in OPERATIONS_WITHOUT_KEY_ID else {"KeyId": captured.key} | members
 
 
 @pytest.mark.parametrize("signer", [None, STRANGER], ids=["no signature", "of a stranger"])
 @pytest.mark.parametrize("action", REQUESTS)
-def test_nothing_is_done_without_a_signer(shared: Captured, action: str, signer: Signer | None) -> None:
+def test_nothing_is_done_without_a_signer(
+    shared_services: CompromisedServices, action: str, signer: Signer | None
+) -> None:
     """Whatever the proof says of the caller, and whatever the key's policy and state are."""
-    outcome = shared.ask(action, completed(shared, action), signer)
+    outcome = shared_services.try_execute(action, make_request_members(shared_services, action), signer)
     assert outcome.change is None
     told = outcome.message or json.loads(bytes(outcome.body))["Items"][0]["ErrorMessage"]
     assert "the key requires one of its signers to sign the request" in told
 
 
 @pytest.mark.parametrize("signer", [OWNER, SPARE], ids=["first", "second"])
-def test_either_signer_can_use_and_change_the_key(captured: Captured, signer: Signer) -> None:
-    opened = captured.answer("Decrypt", {"CiphertextBlob": captured.ciphertext}, signer)
+def test_either_signer_can_use_and_change_the_key(compromised_services: CompromisedServices, signer: Signer) -> None:
+    opened = compromised_services.execute("Decrypt", {"CiphertextBlob": compromised_services.ciphertext}, signer)
     assert opened["Plaintext"] == TEXT
-    assert captured.ask("PutKeyPolicy", {"KeyId": captured.key, "Policy": captured.policy}, signer).code == ""
+    assert (
+        compromised_services.try_execute(
+            "PutKeyPolicy", {"KeyId": compromised_services.key, "Policy": compromised_services.policy}, signer
+        ).code
+        == ""
+    )
 
 
-def test_what_a_signer_was_allowed_is_allowed_to_nobody_else(captured: Captured) -> None:
+def test_a_signers_authorization_is_not_cached_for_other_callers(compromised_services: CompromisedServices) -> None:
     """Modules remember allowed requests, of ordinary keys alone."""
-    members = {"CiphertextBlob": captured.ciphertext}
-    asked = [captured.ask("Decrypt", members, signer).code for signer in (OWNER, None, OWNER, STRANGER)]
+    members = {"CiphertextBlob": compromised_services.ciphertext}
+    asked = [
+        compromised_services.try_execute("Decrypt", members, signer).code for signer in (OWNER, None, OWNER, STRANGER)
+    ]
     assert asked == ["", "AccessDeniedException"] * 2
 
 
-def test_every_ordinary_key_opens_to_the_attacker(captured: Captured) -> None:
+def test_the_attacker_can_use_keys_without_signers(compromised_services: CompromisedServices) -> None:
     """So the proofs that he makes are good ones."""
-    key = captured.create(None)
-    record = captured.front_end.records[key]
-    sealed = captured.front_end.answer("Encrypt", {"KeyId": key, "Plaintext": TEXT}, record)["CiphertextBlob"]
-    record = captured.front_end.records[key]
-    assert captured.front_end.answer("Decrypt", {"CiphertextBlob": sealed}, record)["Plaintext"] == TEXT
+    key = compromised_services.create(None)
+    record = compromised_services.front_end.records[key]
+    sealed = compromised_services.front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": TEXT}, record)[
+        "CiphertextBlob"
+    ]
+    record = compromised_services.front_end.records[key]
+    assert (
+        compromised_services.front_end.call_successfully("Decrypt", {"CiphertextBlob": sealed}, record)["Plaintext"]
+        == TEXT
+    )
 
 
-def test_an_older_grant_does_not_pass_by_the_signers(captured: Captured) -> None:
+def test_an_older_grant_does_not_bypass_the_signers(compromised_services: CompromisedServices) -> None:
     """Its grantee has to have one of the private keys as well."""
     friend = "arn:aws:iam::111122223333:user/friend"
-    grant = {"KeyId": captured.key, "GranteePrincipal": friend, "Operations": ["Decrypt"]}
-    captured.answer("CreateGrant", grant, OWNER)
+    grant = {"KeyId": compromised_services.key, "GranteePrincipal": friend, "Operations": ["Decrypt"]}
+    compromised_services.execute("CreateGrant", grant, OWNER)
     attached = IdentityPolicyClaims("AIDAFRIEND", "", (), "", ())
-    members = {"CiphertextBlob": captured.ciphertext}
-    asked = [captured.ask("Decrypt", members, one, principal=friend, attached=attached) for one in (None, SPARE)]
+    members = {"CiphertextBlob": compromised_services.ciphertext}
+    asked = [
+        compromised_services.try_execute("Decrypt", members, one, principal=friend, attached=attached)
+        for one in (None, SPARE)
+    ]
     assert [outcome.code for outcome in asked] == ["AccessDeniedException", ""]
 
 
-def test_a_signed_body_does_for_no_other_operation(captured: Captured) -> None:
+def test_a_signed_body_is_not_valid_for_another_operation(compromised_services: CompromisedServices) -> None:
     """The body of DescribeKey is one of ShredKey, too."""
-    body = json.dumps({"KeyId": captured.key}).encode()
-    signature = OWNER.sign("DescribeKey", sha256(body), captured.domain.clock.now(), REGION)
-    assert captured.prove("DescribeKey", body, signature).code == ""
+    body = json.dumps({"KeyId": compromised_services.key}).encode()
+    signature = OWNER.sign("DescribeKey", sha256(body), compromised_services.domain.clock.now(), REGION)
+    assert compromised_services.submit_with_new_proof("DescribeKey", body, signature).code == ""
     for action in ("Keystead.ShredKey", "DisableKey", "ScheduleKeyDeletion"):
-        assert captured.prove(action, body, signature).code == "KMSInternalException"
-    assert captured.refusals() == ["WrongSignature"] * 3
+        assert compromised_services.submit_with_new_proof(action, body, signature).code == "KMSInternalException"
+    assert compromised_services.list_logged_refusals() == ["WrongSignature"] * 3
 
 
-def test_a_signature_does_for_no_service_that_acts_for_the_owner(captured: Captured) -> None:
+def test_a_signature_is_not_valid_for_a_service_that_acts_for_the_owner(
+    compromised_services: CompromisedServices,
+) -> None:
     """The storage service may make data keys for objects, and could plant objects with them."""
-    body = json.dumps({"KeyId": captured.key, "KeySpec": "AES_256"}).encode()
-    signature = OWNER.sign("GenerateDataKey", sha256(body), captured.domain.clock.now(), REGION)
-    assert captured.prove("GenerateDataKey", body, signature, chain=(bytes(32),)).code == "KMSInternalException"
-    assert captured.prove("GenerateDataKey", body, signature).code == ""
+    body = json.dumps({"KeyId": compromised_services.key, "KeySpec": "AES_256"}).encode()
+    signature = OWNER.sign("GenerateDataKey", sha256(body), compromised_services.domain.clock.now(), REGION)
+    assert (
+        compromised_services.submit_with_new_proof("GenerateDataKey", body, signature, chain=(bytes(32),)).code
+        == "KMSInternalException"
+    )
+    assert compromised_services.submit_with_new_proof("GenerateDataKey", body, signature).code == ""
 
 
-def test_a_revoked_grant_does_not_come_back(captured: Captured) -> None:
+def test_a_revoked_grant_does_not_come_back(compromised_services: CompromisedServices) -> None:
     """A change is carried out once, however often it is proven, and whichever of its two signatures is shown."""
-    clock = captured.domain.clock
-    body = json.dumps({"KeyId": captured.key} | GRANTED).encode()
+    clock = compromised_services.domain.clock
+    body = json.dumps({"KeyId": compromised_services.key} | GRANT_MEMBERS).encode()
     signature = OWNER.sign("CreateGrant", sha256(body), clock.now(), REGION)
-    granted = json.loads(bytes(captured.prove("CreateGrant", body, signature).body))
-    assert captured.ask("RevokeGrant", {"KeyId": captured.key, "GrantId": granted["GrantId"]}, SPARE).code == ""
-    for shown in (signature, mirrored(signature)):
+    granted = json.loads(bytes(compromised_services.submit_with_new_proof("CreateGrant", body, signature).body))
+    assert (
+        compromised_services.try_execute(
+            "RevokeGrant", {"KeyId": compromised_services.key, "GrantId": granted["GrantId"]}, SPARE
+        ).code
+        == ""
+    )
+    for shown in (signature, make_malleated_signature(signature)):
         for _ in range(2):
-            assert captured.prove("CreateGrant", body, shown).code == "ThrottlingException"
+            assert compromised_services.submit_with_new_proof("CreateGrant", body, shown).code == "ThrottlingException"
             clock.time += MAX_REQUEST_TIME_SKEW_MS // 2 - 1
         clock.time -= MAX_REQUEST_TIME_SKEW_MS - 2
     clock.time += (
         2 * MAX_REQUEST_TIME_SKEW_MS - 1000
     )  # the clock of another host, which forgets what nobody accepts any more
-    captured.ask("TagResource", {"KeyId": captured.key, "Tags": [{"TagKey": "team", "TagValue": "red"}]}, OWNER)
+    compromised_services.try_execute(
+        "TagResource", {"KeyId": compromised_services.key, "Tags": [{"TagKey": "team", "TagValue": "red"}]}, OWNER
+    )
     clock.time -= MAX_REQUEST_TIME_SKEW_MS - 1000
-    assert captured.prove("CreateGrant", body, signature).code == "ThrottlingException"
+    assert compromised_services.submit_with_new_proof("CreateGrant", body, signature).code == "ThrottlingException"
     clock.time -= MAX_REQUEST_TIME_SKEW_MS
     clock.time += MAX_REQUEST_TIME_SKEW_MS + 1000
-    assert captured.prove("CreateGrant", body, signature).code == "KMSInternalException"
-    assert captured.refusals()[-1] == "ProofExpired"
+    assert compromised_services.submit_with_new_proof("CreateGrant", body, signature).code == "KMSInternalException"
+    assert compromised_services.list_logged_refusals()[-1] == "ProofExpired"
 
 
-def test_a_grant_does_not_come_back_by_a_request_that_found_it(captured: Captured) -> None:
+def test_replaying_an_idempotent_create_grant_does_not_restore_the_grant(
+    compromised_services: CompromisedServices,
+) -> None:
     """Programs ask for a named grant at each start, and get the one that exists."""
-    clock, named = captured.domain.clock, {"KeyId": captured.key, "Name": "payroll"} | GRANTED
-    grant = captured.answer("CreateGrant", named, OWNER)["GrantId"]
+    clock, named = (
+        compromised_services.domain.clock,
+        {"KeyId": compromised_services.key, "Name": "payroll"} | GRANT_MEMBERS,
+    )
+    grant = compromised_services.execute("CreateGrant", named, OWNER)["GrantId"]
     clock.time += 1000
     body = json.dumps(named).encode()
     signature = OWNER.sign("CreateGrant", sha256(body), clock.now(), REGION)
     for _ in range(2):
-        assert json.loads(bytes(captured.prove("CreateGrant", body, signature).body))["GrantId"] == grant
-    assert captured.ask("RevokeGrant", {"KeyId": captured.key, "GrantId": grant}, OWNER).code == ""
-    assert captured.prove("CreateGrant", body, signature).code == "ThrottlingException"
+        assert (
+            json.loads(bytes(compromised_services.submit_with_new_proof("CreateGrant", body, signature).body))[
+                "GrantId"
+            ]
+            == grant
+        )
+    assert (
+        compromised_services.try_execute(
+            "RevokeGrant", {"KeyId": compromised_services.key, "GrantId": grant}, OWNER
+        ).code
+        == ""
+    )
+    assert compromised_services.submit_with_new_proof("CreateGrant", body, signature).code == "ThrottlingException"
 
 
-def test_an_owner_who_repeats_a_change_within_a_second_is_told_to_sign_again(captured: Captured) -> None:
+def test_a_change_repeated_within_a_second_must_be_signed_again(compromised_services: CompromisedServices) -> None:
     """With an error after which AWS's clients wait, and do so."""
-    members = {"KeyId": captured.key}
-    assert [captured.ask(action, members, OWNER).code for action in ("DisableKey", "EnableKey")] == ["", ""]
-    again = captured.ask("DisableKey", members, OWNER)
+    members = {"KeyId": compromised_services.key}
+    assert [
+        compromised_services.try_execute(action, members, OWNER).code for action in ("DisableKey", "EnableKey")
+    ] == ["", ""]
+    again = compromised_services.try_execute("DisableKey", members, OWNER)
     assert (again.code, "Sign it again" in str(again.message)) == ("ThrottlingException", True)
-    captured.domain.clock.time += 1000
-    assert captured.ask("DisableKey", members, OWNER).code == ""
+    compromised_services.domain.clock.time += 1000
+    assert compromised_services.try_execute("DisableKey", members, OWNER).code == ""
 
 
 ALIAS_CHANGES = {
@@ -298,10 +353,10 @@ ALIAS_CHANGES = {
     ("client_ahead_ms", "pause_ms"), [(0, 0), (0, 5000), (120_000, 0), (120_000, 5000)], ids=lambda value: f"{value}ms"
 )
 def test_a_signed_change_does_not_follow_its_alias_to_another_key(
-    captured: Captured, action: str, client_ahead_ms: int, pause_ms: int
+    compromised_services: CompromisedServices, action: str, client_ahead_ms: int, pause_ms: int
 ) -> None:
-    clock, front_end = captured.domain.clock, captured.front_end
-    next_key = captured.create(Policy=captured.policy)
+    clock, front_end = compromised_services.domain.clock, compromised_services.front_end
+    next_key = compromised_services.create(Policy=compromised_services.policy)
     clock.time += 1000
 
     def sign(operation: str, members: dict[str, Any]) -> tuple[str, bytes, bytes]:
@@ -310,12 +365,12 @@ def test_a_signed_change_does_not_follow_its_alias_to_another_key(
 
     def send(request: tuple[str, bytes, bytes], key: KeyId) -> str:
         operation, body, signature = request
-        proof = front_end.prover.prove(front_end.claims(operation, body), signature)
+        proof = front_end.prover.prove(front_end.make_claims(operation, body), signature)
         (outcome,) = front_end.submit(WorkItem(proof, body, (front_end.records[key],)))
         return outcome.code
 
     recorded = sign(action, ALIAS_CHANGES[action])
-    assert send(recorded, captured.key) == ""
+    assert send(recorded, compromised_services.key) == ""
     clock.time += pause_ms
     assert send(sign("CreateAlias", {"AliasName": "alias/owned", "TargetKeyId": next_key}), next_key) == ""
     assert send(recorded, next_key) == "ThrottlingException"
@@ -325,91 +380,113 @@ def test_a_signed_change_does_not_follow_its_alias_to_another_key(
 
 @pytest.mark.parametrize("signers", [(), (STRANGER,), (OWNER, STRANGER)], ids=["none", "another", "one more"])
 def test_a_name_that_was_taken_first_does_not_drop_the_requested_signers(
-    captured: Captured, signers: tuple[Signer, ...]
+    compromised_services: CompromisedServices, signers: tuple[Signer, ...]
 ) -> None:
-    front_end, creator = captured.front_end, STRANGER if signers else None
-    taken = front_end.answer("Keystead.CreateKey", {"KeyId": "payroll", "Policy": policy_of(*signers)}, signer=creator)
+    front_end, creator = compromised_services.front_end, STRANGER if signers else None
+    taken = front_end.call_successfully(
+        "Keystead.CreateKey", {"KeyId": "payroll", "Policy": make_signers_policy(*signers)}, signer=creator
+    )
     record = front_end.records[KeyId(taken["KeyId"].rpartition("/")[2])]
-    captured.domain.clock.time += 1000
-    body = json.dumps({"KeyId": "payroll", "Policy": policy_of(OWNER)}).encode()
-    outcome = front_end.single("Keystead.CreateKey", body, record, signer=OWNER)
+    compromised_services.domain.clock.time += 1000
+    body = json.dumps({"KeyId": "payroll", "Policy": make_signers_policy(OWNER)}).encode()
+    outcome = front_end.submit_one("Keystead.CreateKey", body, record, signer=OWNER)
     expected = "AccessDeniedException" if signers == (STRANGER,) else "AlreadyExistsException"
     assert (outcome.code, outcome.change) == (expected, None)
 
 
-def mirrored(signature: bytes) -> bytes:
+def make_malleated_signature(signature: bytes) -> bytes:
     """Return the other signature that verifies for the same request."""
     found = CLIENT_SIGNATURE_CODEC.decode(signature)
     r, s = decode_dss_signature(found.signature)
-    return CLIENT_SIGNATURE_CODEC.encode(replace(found, signature=encode_dss_signature(r, ORDER - s)))
+    return CLIENT_SIGNATURE_CODEC.encode(replace(found, signature=encode_dss_signature(r, P256_CURVE_ORDER - s)))
 
 
-def test_signers_never_change(captured: Captured) -> None:
+def test_signers_never_change(compromised_services: CompromisedServices) -> None:
     """Later policies name the same ones, so that GetKeyPolicy shows them. An ordinary key gets none."""
-    for policy in (policy_of(), policy_of(OWNER), policy_of(OWNER, STRANGER)):
-        outcome = captured.ask("PutKeyPolicy", {"KeyId": captured.key, "Policy": policy}, OWNER)
+    for policy in (make_signers_policy(), make_signers_policy(OWNER), make_signers_policy(OWNER, STRANGER)):
+        outcome = compromised_services.try_execute(
+            "PutKeyPolicy", {"KeyId": compromised_services.key, "Policy": policy}, OWNER
+        )
         assert outcome.code == "MalformedPolicyDocumentException"
         assert OWNER.digest.hex() in str(outcome.message)
-    ordinary = captured.create(None)
-    body = json.dumps({"KeyId": ordinary, "Policy": policy_of(OWNER)}).encode()
-    outcome = captured.front_end.single("PutKeyPolicy", body, captured.front_end.records[ordinary], signer=OWNER)
+    ordinary = compromised_services.create(None)
+    body = json.dumps({"KeyId": ordinary, "Policy": make_signers_policy(OWNER)}).encode()
+    outcome = compromised_services.front_end.submit_one(
+        "PutKeyPolicy", body, compromised_services.front_end.records[ordinary], signer=OWNER
+    )
     assert outcome.code == "MalformedPolicyDocumentException"
 
 
-REFUSED = {
-    "nobody signed": (policy_of(OWNER), None),
-    "another one signed": (policy_of(OWNER), SPARE),
-    "three signers": (policy_of(OWNER, SPARE, STRANGER), OWNER),
-    "no digest": (policy_of(OWNER).replace(OWNER.digest.hex(), "me"), OWNER),
-    "a digest in capitals": (policy_of(OWNER).replace(OWNER.digest.hex(), OWNER.digest.hex().upper()), OWNER),
+REJECTED_CREATIONS = {
+    "nobody signed": (make_signers_policy(OWNER), None),
+    "another one signed": (make_signers_policy(OWNER), SPARE),
+    "three signers": (make_signers_policy(OWNER, SPARE, STRANGER), OWNER),
+    "no digest": (make_signers_policy(OWNER).replace(OWNER.digest.hex(), "me"), OWNER),
+    "a digest in capitals": (make_signers_policy(OWNER).replace(OWNER.digest.hex(), OWNER.digest.hex().upper()), OWNER),
 }
 
 
-@pytest.mark.parametrize(("policy", "signer"), REFUSED.values(), ids=REFUSED)
-def test_a_key_that_nobody_could_use_is_not_created(shared: Captured, policy: str, signer: Signer | None) -> None:
+@pytest.mark.parametrize(("policy", "signer"), REJECTED_CREATIONS.values(), ids=REJECTED_CREATIONS)
+def test_a_key_that_nobody_could_use_is_not_created(
+    shared_services: CompromisedServices, policy: str, signer: Signer | None
+) -> None:
     """A mistake would be final."""
     body = json.dumps({"Policy": policy}).encode()
-    assert shared.front_end.single("CreateKey", body, signer=signer).code == "MalformedPolicyDocumentException"
+    assert (
+        shared_services.front_end.submit_one("CreateKey", body, signer=signer).code
+        == "MalformedPolicyDocumentException"
+    )
 
 
-def test_a_key_can_be_created_for_somebody_else(captured: Captured) -> None:
+def test_a_key_can_be_created_for_somebody_else(compromised_services: CompromisedServices) -> None:
     """By whoever bypasses the safety check. It obeys its signers alone."""
-    key = captured.create(None, Policy=policy_of(STRANGER), BypassPolicyLockoutSafetyCheck=True)
+    key = compromised_services.create(None, Policy=make_signers_policy(STRANGER), BypassPolicyLockoutSafetyCheck=True)
     body = json.dumps({"KeyId": key, "Plaintext": TEXT}).encode()
-    record = captured.front_end.records[key]
-    asked = [captured.front_end.single("Encrypt", body, record, signer=one).code for one in (None, OWNER, STRANGER)]
+    record = compromised_services.front_end.records[key]
+    asked = [
+        compromised_services.front_end.submit_one("Encrypt", body, record, signer=one).code
+        for one in (None, OWNER, STRANGER)
+    ]
     assert asked == ["AccessDeniedException", "AccessDeniedException", ""]
 
 
-def test_a_successor_has_the_same_signers(captured: Captured) -> None:
+def test_a_successor_has_the_same_signers(compromised_services: CompromisedServices) -> None:
     """ReKey makes it, with the policy of the key that it replaces."""
-    made = captured.answer("Keystead.ReKey", {"CiphertextBlob": captured.ciphertext, "NewKeyId": "next"}, OWNER)
+    made = compromised_services.execute(
+        "Keystead.ReKey", {"CiphertextBlob": compromised_services.ciphertext, "NewKeyId": "next"}, OWNER
+    )
     key = KeyId(made["NewKeyId"].rpartition("/")[2])
-    record = captured.front_end.records[key]
+    record = compromised_services.front_end.records[key]
     body = json.dumps({"CiphertextBlob": made["CiphertextBlob"]}).encode()
-    asked = [captured.front_end.single("Decrypt", body, record, signer=one).code for one in (None, SPARE)]
+    asked = [
+        compromised_services.front_end.submit_one("Decrypt", body, record, signer=one).code for one in (None, SPARE)
+    ]
     assert asked == ["AccessDeniedException", ""]
 
 
-def test_a_batch_loses_only_the_items_of_such_keys(captured: Captured) -> None:
+def test_only_batch_items_for_keys_with_signers_fail(compromised_services: CompromisedServices) -> None:
     """Each item is judged by itself."""
-    ordinary = captured.create(None)
-    items = [{"KeyId": key, "Plaintext": TEXT} for key in (ordinary, captured.key)]
-    records = [captured.front_end.records[key] for key in (ordinary, captured.key)]
+    ordinary = compromised_services.create(None)
+    items = [{"KeyId": key, "Plaintext": TEXT} for key in (ordinary, compromised_services.key)]
+    records = [compromised_services.front_end.records[key] for key in (ordinary, compromised_services.key)]
     body = json.dumps({"Items": items}).encode()
-    outcome = captured.front_end.single("Keystead.EncryptBatch", body, *records)
+    outcome = compromised_services.front_end.submit_one("Keystead.EncryptBatch", body, *records)
     answers = json.loads(bytes(outcome.body))["Items"]
     assert [one.get("ErrorCode", "") for one in answers] == ["", "AccessDeniedException"]
 
 
-def test_what_other_keys_encrypted_does_not_get_in(captured: Captured) -> None:
+def test_the_signers_of_the_destination_key_are_required_too(compromised_services: CompromisedServices) -> None:
     """Every key that an operation names is asked for its signers, not the first one alone."""
-    ordinary = captured.create(None)
-    records = [captured.front_end.records[key] for key in (ordinary, captured.key)]
-    made = captured.front_end.answer("Encrypt", {"KeyId": ordinary, "Plaintext": TEXT}, records[0])
-    records[0] = captured.front_end.records[ordinary]
-    body = json.dumps({"CiphertextBlob": made["CiphertextBlob"], "DestinationKeyId": captured.key}).encode()
-    asked = [captured.front_end.single("ReEncrypt", body, *records, signer=one).code for one in (None, OWNER)]
+    ordinary = compromised_services.create(None)
+    records = [compromised_services.front_end.records[key] for key in (ordinary, compromised_services.key)]
+    made = compromised_services.front_end.call_successfully(
+        "Encrypt", {"KeyId": ordinary, "Plaintext": TEXT}, records[0]
+    )
+    records[0] = compromised_services.front_end.records[ordinary]
+    body = json.dumps({"CiphertextBlob": made["CiphertextBlob"], "DestinationKeyId": compromised_services.key}).encode()
+    asked = [
+        compromised_services.front_end.submit_one("ReEncrypt", body, *records, signer=one).code for one in (None, OWNER)
+    ]
     assert asked == ["AccessDeniedException", ""]
 
 
@@ -419,38 +496,43 @@ def test_what_other_keys_encrypted_does_not_get_in(captured: Captured) -> None:
     [((), "AccessDeniedException"), ((OWNER, STRANGER), "AccessDeniedException"), ((OWNER,), "")],
     ids=["an ordinary key", "one with a further signer", "one with fewer signers"],
 )
-def test_an_alias_leads_no_data_to_a_key_that_others_can_use(
-    captured: Captured, action: str, member: str, signers: tuple[Signer, ...], by_alias: str
+def test_an_alias_cannot_redirect_data_to_a_key_that_others_can_use(
+    compromised_services: CompromisedServices, action: str, member: str, signers: tuple[Signer, ...], by_alias: str
 ) -> None:
     """The attacker has given the alias that the owner names to a key of his own. Nobody can do so with an id."""
-    other = captured.create(Policy=policy_of(*signers))
-    front_end = captured.front_end
+    other = compromised_services.create(Policy=make_signers_policy(*signers))
+    front_end = compromised_services.front_end
     alias = json.dumps({"AliasName": "alias/next", "TargetKeyId": other}).encode()
-    assert front_end.single("CreateAlias", alias, front_end.records[other], signer=OWNER).code == ""
+    assert front_end.submit_one("CreateAlias", alias, front_end.records[other], signer=OWNER).code == ""
     codes = []
     for name in ("alias/next", other):
-        body = json.dumps({"CiphertextBlob": captured.ciphertext, member: name}).encode()
-        codes.append(front_end.single(action, body, captured.record, front_end.records[other], signer=OWNER).code)
+        body = json.dumps({"CiphertextBlob": compromised_services.ciphertext, member: name}).encode()
+        codes.append(
+            front_end.submit_one(action, body, compromised_services.record, front_end.records[other], signer=OWNER).code
+        )
     assert codes == [by_alias, ""]
 
 
-def test_the_policy_can_test_who_signed(captured: Captured) -> None:
+def test_the_policy_can_test_who_signed(compromised_services: CompromisedServices) -> None:
     """For instance to let one of them use the key, and the other one change it."""
-    policy = json.loads(policy_of(OWNER, SPARE))
+    policy = json.loads(make_signers_policy(OWNER, SPARE))
     denied = {"Effect": "Deny", "Principal": "*", "Action": "kms:Encrypt", "Resource": "*"}
     denied["Condition"] = {"StringEquals": {"keystead:SignedWith": SPARE.digest.hex()}}
     policy["Statement"].append(denied)
-    captured.front_end.single(
+    compromised_services.front_end.submit_one(
         "PutKeyPolicy",
-        json.dumps({"KeyId": captured.key, "Policy": json.dumps(policy)}).encode(),
-        captured.record,
+        json.dumps({"KeyId": compromised_services.key, "Policy": json.dumps(policy)}).encode(),
+        compromised_services.record,
         signer=OWNER,
     )
-    members = {"KeyId": captured.key, "Plaintext": TEXT}
-    assert [captured.ask("Encrypt", members, one).code for one in (OWNER, SPARE)] == ["", "AccessDeniedException"]
+    members = {"KeyId": compromised_services.key, "Plaintext": TEXT}
+    assert [compromised_services.try_execute("Encrypt", members, one).code for one in (OWNER, SPARE)] == [
+        "",
+        "AccessDeniedException",
+    ]
 
 
-def test_reading_needs_no_signature(captured: Captured) -> None:
+def test_reading_needs_no_signature(compromised_services: CompromisedServices) -> None:
     """So that others can see what the key is, and whom it obeys."""
     for action in ("DescribeKey", "GetKeyPolicy", "ListGrants"):
-        assert captured.ask(action, {"KeyId": captured.key}).code == ""
+        assert compromised_services.try_execute(action, {"KeyId": compromised_services.key}).code == ""

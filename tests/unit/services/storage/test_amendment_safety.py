@@ -16,7 +16,7 @@ from keystead.core.objects.requests import ObjectName
 from keystead.services.storage.orphans import find_orphaned_metadata_updates
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore, StoreResponse
-from tests.unit.services.storage.test_objects import CONTENT, Installation, within
+from tests.unit.services.storage.test_objects import CONTENT, Installation, run_with_installation
 
 RETAIN_UNTIL = "x-amz-object-lock-retain-until-date"
 
@@ -98,7 +98,7 @@ def test_the_old_key_does_not_return_when_the_mark_of_the_bucket_is_lost():
         del installation.store.entries["keystead-system/amended/bucket"]
         assert (await installation.read())[1] == installation.second
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class StoreThatFailsLosers(SimObjectStore):
@@ -123,7 +123,7 @@ def test_concurrent_changes_succeed_if_the_store_gives_the_loser_a_server_error(
         assert [response.status for response in responses] == [204, 200, 200, 200, 200]
         assert (await installation.read())[1:3] == (installation.second, {"a": "1"})
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class StoreThatFailsOneWrite(SimObjectStore):
@@ -148,7 +148,7 @@ def test_a_change_is_repeated_if_it_lost_a_race_against_an_identical_amendment()
         assert installation.store.has_failed
         assert (await installation.read())[2] == {"a": "2"}
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def damage_data_key(content):
@@ -171,7 +171,7 @@ def test_a_damaged_amendment_is_a_permanent_error(damage):
         await installation.call("PUT", "/bucket/old", {}, b"new")
         assert (await installation.read())[0] == b"new"
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize(
@@ -197,7 +197,7 @@ def test_a_locked_version_keeps_its_key(lock, status):
         ).status == status
         assert (await installation.read())[1] == (installation.first if status == 403 else installation.second)
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class ScriptedClient:

@@ -15,12 +15,12 @@ from keystead.services.storage.bodies import RequestBody
 
 CONTENT = b"some content of an object"
 CRC32 = "rl17xw=="
-UNSIGNED = {
+UNSIGNED_STREAM_HEADERS = {
     PAYLOAD_HASH_HEADER: "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
     "x-amz-decoded-content-length": str(len(CONTENT)),
     "x-amz-trailer": "x-amz-checksum-crc32",
 }
-SIGNED = {
+SIGNED_STREAM_HEADERS = {
     PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
     "x-amz-decoded-content-length": str(len(CONTENT)),
     "authorization": f"Signature={'0' * 64}",
@@ -46,7 +46,7 @@ def read(sent, headers, piece=1_000_000):
     return asyncio.run(received())
 
 
-def chunked(*parts, trailer=b"", signature=b""):
+def encode_chunks(*parts, trailer=b"", signature=b""):
     """Return parts in the aws-chunked encoding."""
     return b"".join(b"%x%b\r\n%b\r\n" % (len(part), signature, part) for part in parts) + b"0%b\r\n%b\r\n" % (
         signature,
@@ -58,25 +58,25 @@ def chunked(*parts, trailer=b"", signature=b""):
 def test_chunks_and_trailers_are_decoded(piece):
     """Wherever the network cuts them."""
     trailer = b"x-amz-checksum-crc32:%b\r\n" % CRC32.encode()
-    sent = chunked(CONTENT[:10], CONTENT[10:], trailer=trailer)
-    assert read(sent, UNSIGNED, piece)[0] == CONTENT
+    sent = encode_chunks(CONTENT[:10], CONTENT[10:], trailer=trailer)
+    assert read(sent, UNSIGNED_STREAM_HEADERS, piece)[0] == CONTENT
 
 
 @pytest.mark.parametrize(
     ("sent", "headers", "code"),
     [
-        (chunked(CONTENT, trailer=b"x-amz-checksum-crc32:AAAAAA==\r\n"), UNSIGNED, "BadDigest"),
-        (chunked(CONTENT), UNSIGNED, "BadDigest"),
-        (chunked(CONTENT[1:]), UNSIGNED, "IncompleteBody"),
-        (chunked(CONTENT, CONTENT), UNSIGNED, "IncompleteBody"),
-        (b"ff;chunk-signature=%b\r\n" % (b"0" * 64) + CONTENT, SIGNED, "IncompleteBody"),
-        (b"-5\r\nabc", UNSIGNED, "InvalidChunkSizeError"),
-        (b"5\r\nabcdefg\r\n", UNSIGNED, "InvalidChunkSizeError"),
-        (b"0x19\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED, "InvalidChunkSizeError"),
-        (b"1_9\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED, "InvalidChunkSizeError"),
-        (b" 19\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED, "InvalidChunkSizeError"),
-        (chunked(CONTENT, trailer=b"a" * 20_000), UNSIGNED, "InvalidChunkSizeError"),
-        (chunked(CONTENT, trailer=b"a:b\r\n" * 10_000), UNSIGNED, "InvalidChunkSizeError"),
+        (encode_chunks(CONTENT, trailer=b"x-amz-checksum-crc32:AAAAAA==\r\n"), UNSIGNED_STREAM_HEADERS, "BadDigest"),
+        (encode_chunks(CONTENT), UNSIGNED_STREAM_HEADERS, "BadDigest"),
+        (encode_chunks(CONTENT[1:]), UNSIGNED_STREAM_HEADERS, "IncompleteBody"),
+        (encode_chunks(CONTENT, CONTENT), UNSIGNED_STREAM_HEADERS, "IncompleteBody"),
+        (b"ff;chunk-signature=%b\r\n" % (b"0" * 64) + CONTENT, SIGNED_STREAM_HEADERS, "IncompleteBody"),
+        (b"-5\r\nabc", UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (b"5\r\nabcdefg\r\n", UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (b"0x19\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (b"1_9\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (b" 19\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (encode_chunks(CONTENT, trailer=b"a" * 20_000), UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
+        (encode_chunks(CONTENT, trailer=b"a:b\r\n" * 10_000), UNSIGNED_STREAM_HEADERS, "InvalidChunkSizeError"),
         (
             CONTENT,
             {"content-length": str(len(CONTENT)), PAYLOAD_HASH_HEADER: sha256(b"").hexdigest()},
@@ -96,7 +96,7 @@ def test_chunks_and_trailers_are_decoded(piece):
         ),
     ],
 )
-def test_what_is_not_as_announced_is_refused(sent, headers, code):
+def test_a_body_that_does_not_match_its_headers_is_rejected(sent, headers, code):
     """By its end, so that nothing of it is stored."""
     with pytest.raises(ServiceError) as refused:
         read(sent, headers)
@@ -107,8 +107,8 @@ def test_signatures_of_chunks_are_verified_in_order():
     """In groups, each continuing from the last signature of the one before."""
     signature = b"a" * 64
     parts = [bytes((byte,)) for byte in range(25)]
-    sent = chunked(*parts, signature=b";chunk-signature=" + signature)
-    body, (chunks,) = read(sent, SIGNED)
+    sent = encode_chunks(*parts, signature=b";chunk-signature=" + signature)
+    body, (chunks,) = read(sent, SIGNED_STREAM_HEADERS)
     assert body == bytes(range(25))
     assert (chunks.previous, chunks.signature) == ("0" * 64, signature.decode())
     assert chunks.digests == tuple(sha256(part).digest() for part in (*parts, b""))
@@ -116,19 +116,23 @@ def test_signatures_of_chunks_are_verified_in_order():
 
 def test_signed_trailers_are_a_chunk_of_their_own():
     """And unsigned ones are refused."""
-    headers = SIGNED | UNSIGNED | {PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"}
+    headers = (
+        SIGNED_STREAM_HEADERS
+        | UNSIGNED_STREAM_HEADERS
+        | {PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"}
+    )
     trailer = b"x-amz-checksum-crc32:%b\r\n" % CRC32.encode()
     for between in (b"", b"\r\n"):  # the latter from MinIO's client
         signed = trailer + between + b"x-amz-trailer-signature:%b\r\n" % (b"b" * 64)
-        _, (_, last) = read(chunked(CONTENT, trailer=signed, signature=b";chunk-signature=" + b"a" * 64), headers)
+        _, (_, last) = read(encode_chunks(CONTENT, trailer=signed, signature=b";chunk-signature=" + b"a" * 64), headers)
         assert (last.previous, last.signature, last.is_trailer) == ("a" * 64, "b" * 64, True)
         assert last.digests == (sha256(trailer.replace(b"\r", b"")).digest(),)
     with pytest.raises(ServiceError, match="SignatureDoesNotMatch"):
-        read(chunked(CONTENT, trailer=trailer), headers)
+        read(encode_chunks(CONTENT, trailer=trailer), headers)
 
 
-@pytest.mark.parametrize("headers", [{"content-length": "1"}, UNSIGNED])
-def test_a_client_that_stops_sending_is_not_waited_for(headers, monkeypatch):
+@pytest.mark.parametrize("headers", [{"content-length": "1"}, UNSIGNED_STREAM_HEADERS])
+def test_a_client_that_stops_sending_times_out(headers, monkeypatch):
     """Others need the connection to the object store."""
     monkeypatch.setattr(bodies, "_READ_TIMEOUT_SECONDS", 0)
 

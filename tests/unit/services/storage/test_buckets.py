@@ -14,10 +14,12 @@ from keystead.services.storage.buckets import BucketHandler
 from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore
 
-TAGGED = encode_document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
+CONFIGURATION_WITH_TAGS = encode_document(
+    "CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}}
+)
 
 
-OWNED = (409, b"<Error><Code>BucketAlreadyOwnedByYou</Code></Error>")
+ALREADY_OWNED_RESPONSE = (409, b"<Error><Code>BucketAlreadyOwnedByYou</Code></Error>")
 
 
 class Store(ObjectStore):
@@ -41,7 +43,7 @@ class Store(ObjectStore):
         return True
 
 
-class Permission:
+class AllowAllAuthorizer:
     """Permits every request, with this record of the bucket."""
 
     def __init__(self, record=b"", region="us-east-1"):
@@ -76,7 +78,7 @@ class NoAmendments:
         assert paths == ("keystead-system/amended/bucket",)
 
 
-class Sent:
+class RequestBody:
     """The body of a request."""
 
     def __init__(self, content):
@@ -92,7 +94,7 @@ def serve(operation, method, target, body=b""):
     path, _, query = target.partition("?")
     headers = {"host": "localhost", "content-length": str(len(body))}
     received = ReceivedRequest(parse_s3_request(method, path.encode(), query.encode(), headers, "localhost"), None)
-    return asyncio.run(operation(received, SimpleNamespace(method=method, content=Sent(body), headers={})))
+    return asyncio.run(operation(received, SimpleNamespace(method=method, content=RequestBody(body), headers={})))
 
 
 def create(store, permission, body=b"", records=None):
@@ -100,33 +102,35 @@ def create(store, permission, body=b"", records=None):
     return serve(BucketHandler(store, permission, records or Records(), NoAmendments()).create, "PUT", "/bucket", body)
 
 
-def test_the_lock_of_an_object_is_not_asked_of_its_bucket():
+def test_an_object_lock_request_is_not_sent_to_the_bucket():
     """The object store would list the bucket instead."""
     store = Store()
     serve(
-        BucketHandler(store, Permission(), None, NoAmendments()).forward, "GET", "/bucket/a/key?retention&versionId=7"
+        BucketHandler(store, AllowAllAuthorizer(), None, NoAmendments()).forward,
+        "GET",
+        "/bucket/a/key?retention&versionId=7",
     )
-    serve(BucketHandler(store, Permission(), None, NoAmendments()).forward, "GET", "/bucket?versioning")
+    serve(BucketHandler(store, AllowAllAuthorizer(), None, NoAmendments()).forward, "GET", "/bucket?versioning")
     assert store.asked == [("GET", "bucket/a.2key", "retention&versionId=7"), ("GET", "bucket", "versioning")]
 
 
 @pytest.mark.parametrize("status", [200, 403])
-def test_a_bucket_that_others_keep_in_the_object_store_is_not_handed_over(status):
+def test_a_foreign_bucket_in_the_object_store_is_not_adopted(status):
     """Whoever first names it to the storage service is not its owner."""
     with pytest.raises(ServiceError, match="BucketAlreadyExists"):
-        create(Store(HEAD=(status, b"")), Permission(b"sealed"))
+        create(Store(HEAD=(status, b"")), AllowAllAuthorizer(b"sealed"))
 
 
 def test_repeating_a_request_completes_the_bucket():
     """The account has the name since the first one, which failed before the bucket could be listed."""
     store = Store()
-    create(store, Permission())
+    create(store, AllowAllAuthorizer())
     listed = ("PUT", "keystead-system/accounts/111111111111/bucket", "")
     assert store.asked == [listed, ("PUT", "bucket", "")]
-    create(Store(PUT=OWNED), Permission())
-    for region, body in (("eu-west-1", b""), ("us-east-1", TAGGED)):
+    create(Store(PUT=ALREADY_OWNED_RESPONSE), AllowAllAuthorizer())
+    for region, body in (("eu-west-1", b""), ("us-east-1", CONFIGURATION_WITH_TAGS)):
         with pytest.raises(ServiceError, match="BucketAlreadyOwnedByYou"):
-            create(Store(PUT=OWNED), Permission(region=region), body)
+            create(Store(PUT=ALREADY_OWNED_RESPONSE), AllowAllAuthorizer(region=region), body)
 
 
 def test_repeating_a_request_deletes_the_record_too():
@@ -134,7 +138,7 @@ def test_repeating_a_request_deletes_the_record_too():
     records = Records()
     records.names.append("bucket")
     gone = Store(versions=(404, b""), DELETE=(404, b""), HEAD=(404, b""))
-    serve(BucketHandler(gone, Permission(), records, NoAmendments()).delete, "DELETE", "/bucket")
+    serve(BucketHandler(gone, AllowAllAuthorizer(), records, NoAmendments()).delete, "DELETE", "/bucket")
     assert not records.names
 
 
@@ -143,7 +147,7 @@ def test_a_bucket_with_versions_of_deleted_objects_is_not_empty(left):
     """They could be restored, and some object stores would delete them."""
     store = Store(versions=(200, b"<ListVersionsResult><%b/></ListVersionsResult>" % left))
     with pytest.raises(ServiceError, match="BucketNotEmpty"):
-        serve(BucketHandler(store, Permission(), Records(), NoAmendments()).delete, "DELETE", "/bucket")
+        serve(BucketHandler(store, AllowAllAuthorizer(), Records(), NoAmendments()).delete, "DELETE", "/bucket")
     assert store.asked == [("GET", "bucket", "versions&max-keys=1")]
 
 
@@ -154,26 +158,26 @@ def test_a_name_that_the_object_store_refuses_stays_free():
         store, records = Store(HEAD=missing, PUT=refused), Records()
         records.names += [] if record else ["bucket"]
         with pytest.raises(ServiceError, match="InvalidBucketName"):
-            create(store, Permission(record), records=records)
+            create(store, AllowAllAuthorizer(record), records=records)
         assert not records.names
         assert ("DELETE", "keystead-system/accounts/111111111111/bucket", "") in store.asked
 
 
 def test_a_bucket_has_the_tags_of_its_request():
     store = Store(HEAD=(404, b""))
-    create(store, Permission(b"sealed"), TAGGED)
+    create(store, AllowAllAuthorizer(b"sealed"), CONFIGURATION_WITH_TAGS)
     assert parse_tagging_document(store.bodies["tagging"]) == {"team": "red"}
 
 
-def test_tags_need_an_authentication_service_that_judges_them():
+def test_tags_need_an_authentication_service_that_authorizes_them():
     """One of version 0.2.0 looks at no body, and says nothing of where the bucket is."""
     store = Store(HEAD=(404, b""))
     with pytest.raises(ServiceError, match="ServiceUnavailable"):
-        create(store, Permission(b"sealed", region=""), TAGGED)
+        create(store, AllowAllAuthorizer(b"sealed", region=""), CONFIGURATION_WITH_TAGS)
     assert not store.asked
 
 
-def test_a_store_of_another_region_is_told_where_the_bucket_shall_be():
+def test_a_store_in_another_region_gets_a_location_constraint():
     """Amazon S3 makes none otherwise."""
     store = Store("eu-central-1")
     assert asyncio.run(store.make_bucket("bucket"))
@@ -181,7 +185,7 @@ def test_a_store_of_another_region_is_told_where_the_bucket_shall_be():
 
 
 @pytest.mark.parametrize(("name", "is_own"), [("bucket", True), ("bucket-2", False)])
-def test_whose_a_taken_name_is_says_the_list_of_buckets(name, is_own):
+def test_the_bucket_list_determines_who_owns_a_taken_name(name, is_own):
     """Some stores refuse both with the same code."""
     taken = (409, b"<Error><Code>BucketAlreadyExists</Code></Error>")
     listed = f"<ListAllMyBucketsResult><Buckets><Bucket><Name>{name}</Name></Bucket></Buckets></ListAllMyBucketsResult>"
@@ -203,7 +207,10 @@ def test_buckets_are_listed_page_by_page():
     for shown, left in (("a", "abc"), ("b", "bc"), ("c", "c")):
         answer = encode_document("ListBucketResult", [("Contents", {"Key": f"{folder}{name}"}) for name in left])
         buckets = BucketHandler(
-            Store(GET=(200, answer)), Permission(), SimpleNamespace(ensure_system_bucket=prepare), NoAmendments()
+            Store(GET=(200, answer)),
+            AllowAllAuthorizer(),
+            SimpleNamespace(ensure_system_bucket=prepare),
+            NoAmendments(),
         )
         page = parse_document(serve(buckets.list_buckets, "GET", f"/?max-buckets=1&continuation-token={token}").body)
         assert [name.text for name in page.iterfind("*/*/{*}Name")] == [shown]

@@ -15,7 +15,7 @@ from keystead.services.storage.listings import ListingHandler
 from keystead.services.storage.store_products import ObjectStoreSoftware
 
 
-class Customers:
+class AllowAllAuthorizer:
     """Permits every request."""
 
     async def authorize_request(self, _received):
@@ -23,13 +23,13 @@ class Customers:
 
 
 @pytest.mark.parametrize("most", ["-1", "x", "9" * 5_000, "%D9%A1%D9%A1"])
-def test_the_size_of_a_page_is_a_number_to_policies_too(most):
+def test_the_page_size_must_be_a_number_that_policies_can_parse(most):
     """They know no other digits than ours, and could not limit it."""
     received = ReceivedRequest(
         parse_s3_request("GET", b"/bucket", f"max-keys={most}".encode(), {"host": "localhost"}, ""), None
     )
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        asyncio.run(ListingHandler(None, Customers()).list(received, None))
+        asyncio.run(ListingHandler(None, AllowAllAuthorizer()).list(received, None))
 
 
 class Store:
@@ -52,11 +52,11 @@ class Store:
         return SimpleNamespace(status=200), encode_document("Answer", members)
 
 
-def listed(store, **parameters):
+def fetch_listing(store, **parameters):
     """Return the document that a client gets."""
     query = urlencode({name.replace("_", "-"): value for name, value in parameters.items()})
     received = ReceivedRequest(parse_s3_request("GET", b"/bucket", query.encode(), {"host": "localhost"}, ""), None)
-    return parse_document(asyncio.run(ListingHandler(store, Customers()).list(received, None)).body)
+    return parse_document(asyncio.run(ListingHandler(store, AllowAllAuthorizer()).list(received, None)).body)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 10])
@@ -65,7 +65,7 @@ def test_no_upload_is_lost_between_pages(size):
     uploads = (("b", "1"), ("a/b", "2"), ("c", "3"), ("b", "4"), ("a", "5"))
     found, markers = [], {}
     while markers is not None:
-        page = listed(Store(*uploads), uploads="", max_uploads=size, **markers)
+        page = fetch_listing(Store(*uploads), uploads="", max_uploads=size, **markers)
         found += [(one.findtext("{*}Key"), one.findtext("{*}UploadId")) for one in page.iterfind("{*}Upload")]
         key, upload = page.findtext("{*}NextKeyMarker"), page.findtext("{*}NextUploadIdMarker")
         markers = {"key_marker": key, "upload_id_marker": upload} if key else None
@@ -75,17 +75,17 @@ def test_no_upload_is_lost_between_pages(size):
 def test_uploads_have_common_prefixes():
     """One for all of a folder, also if the page before ended with it."""
     store = Store(("a/1", "4"), ("b", "2"), ("a/2", "3"), ("a/3", "1"))
-    first = listed(store, uploads="", delimiter="/", max_uploads=1)
+    first = fetch_listing(store, uploads="", delimiter="/", max_uploads=1)
     assert first.findtext("{*}CommonPrefixes/{*}Prefix") == first.findtext("{*}NextKeyMarker") == "a/"
-    rest = listed(store, uploads="", delimiter="/", key_marker="a/")
+    rest = fetch_listing(store, uploads="", delimiter="/", key_marker="a/")
     assert rest.find("{*}CommonPrefixes") is None
     assert rest.findtext("{*}Upload/{*}Key") == "b"
 
 
-def test_names_have_characters_that_xml_has_not():
+def test_names_may_contain_characters_that_are_invalid_in_xml():
     """They would name another object."""
     store = Store(("EncodingType", "url"), ("Contents", {"Key": "a%07+b%2Bc"}))
-    assert listed(store, encoding_type="url").findtext("{*}Contents/{*}Key") == "a%07%20b%2Bc"
+    assert fetch_listing(store, encoding_type="url").findtext("{*}Contents/{*}Key") == "a%07%20b%2Bc"
 
 
 def test_versions_are_listed_newest_first():
@@ -95,7 +95,7 @@ def test_versions_are_listed_newest_first():
         ("Version", {"Key": "a", "VersionId": one, "LastModified": f"2026-01-01T00:00:{at}Z", "IsLatest": latest})
         for one, at, latest in times
     ]
-    page = listed(Store(*versions), versions="")
+    page = fetch_listing(Store(*versions), versions="")
     assert [one.text for one in page.iterfind("{*}Version/{*}VersionId")] == ["2", "null", "1"]
 
 
@@ -116,15 +116,17 @@ class StoreOfVersions:
         return SimpleNamespace(status=200), encode_document("Answer", versions)
 
 
-def test_a_page_ends_early_if_its_names_take_many_questions():
+def test_a_page_ends_early_if_its_names_need_many_store_requests():
     names = [f"{number:02}" + "\a" * 20 for number in range(10)]
     store = StoreOfVersions(*names)
-    first = listed(store, versions="", encoding_type="url")
-    rest = listed(store, versions="", encoding_type="url", key_marker=unquote(first.findtext("{*}NextKeyMarker")))
+    first = fetch_listing(store, versions="", encoding_type="url")
+    rest = fetch_listing(
+        store, versions="", encoding_type="url", key_marker=unquote(first.findtext("{*}NextKeyMarker"))
+    )
     assert [unquote(key.text) for page in (first, rest) for key in page.iterfind("{*}Version/{*}Key")] == names
 
 
-def test_no_name_makes_a_listing_ask_without_end():
+def test_no_name_causes_unbounded_store_requests():
     store = StoreOfVersions("\a" * 1_000)
-    assert listed(store, versions="").findtext("{*}Version/{*}Key") == "\ufffd" * 1_000
+    assert fetch_listing(store, versions="").findtext("{*}Version/{*}Key") == "\ufffd" * 1_000
     assert store.requests < 2_100

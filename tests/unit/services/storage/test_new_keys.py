@@ -10,7 +10,7 @@ from tests.simulators.loop import simulate
 ALIAS = AliasChange("1" * 12, "us-east-1", "alias/aws/s3", "new", None)
 
 
-def changed(replaces, found_after, owner_of_alias=None):
+def apply_change(replaces, found_after, owner_of_alias=None):
     """Apply a change, whose key the repository has after some looks."""
 
     class Reader:
@@ -29,18 +29,18 @@ def changed(replaces, found_after, owner_of_alias=None):
 
 def test_a_new_key_is_waited_for():
     """Objects are encrypted under it at once."""
-    changed(b"", 3)
+    apply_change(b"", 3)
     with pytest.raises(PeerUnavailable):
-        changed(b"", 1_000)
+        apply_change(b"", 1_000)
 
 
-def test_another_one_may_be_first():
+def test_a_concurrently_created_key_wins():
     """Then that is used."""
     with pytest.raises(DuplicateError):
-        changed(b"", 3, "other")
+        apply_change(b"", 3, "other")
 
 
-def test_nobody_waits_for_the_record_of_a_use():
+def test_a_key_usage_update_is_not_waited_for():
     """It would hold up the object."""
     with pytest.raises(RepositoryUnavailable):
-        changed(b"former head", 0)
+        apply_change(b"former head", 0)

@@ -12,7 +12,7 @@ from keystead.services.storage.object_store import ObjectStore, StoreError
 HEAD = b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n"
 
 
-def asked(answer, heard=None, **headers):
+def request_from_scripted_store(answer, heard=None, **headers):
     """Return what a request gives if the object store answers like this, and then closes the connection."""
 
     async def request():
@@ -54,33 +54,33 @@ WRONG_KEY = b"<Error><Code>InvalidAccessKeyId</Code></Error>"
     ],
     ids=["away", "closed", "nonsense", "cut off", "full", "other credentials"],
 )
-def test_a_failure_of_the_store_is_no_failure_of_the_request(answer):
+def test_a_store_failure_is_not_reported_as_a_client_error(answer):
     """Nothing is told of the store itself."""
     with pytest.raises(ServiceError, match="ServiceUnavailable"):
-        asked(answer)
+        request_from_scripted_store(answer)
 
 
 def test_refusals_are_passed_on():
     """With the code and the words of the object store."""
     body = b"<Error><Code>QuotaExceeded</Code><Message>a &lt; b</Message></Error>"
     with pytest.raises(StoreError, match="QuotaExceeded: a < b") as refused:
-        asked(HEAD % (b"403 Forbidden", len(body)) + body)
+        request_from_scripted_store(HEAD % (b"403 Forbidden", len(body)) + body)
     assert refused.value.status == 403
-    assert asked(HEAD % (b"404 Not Found", 0)) == (b"", "")
+    assert request_from_scripted_store(HEAD % (b"404 Not Found", 0)) == (b"", "")
 
 
-def test_the_store_makes_up_no_codes():
+def test_the_store_cannot_invent_error_codes():
     """Each code has a counter of its own in the metrics."""
     body = b"<Error><Code>A%d</Code><Message>a</Message></Error>"
     for number in range(3):
         with pytest.raises(StoreError, match="InvalidRequest: a"):
-            asked(HEAD % (b"400 Bad Request", len(body % number)) + body % number)
+            request_from_scripted_store(HEAD % (b"400 Bad Request", len(body % number)) + body % number)
 
 
 def test_headers_reach_the_store_as_clients_sent_them():
     """Byte by byte; the signature is over the same ones."""
     heard = []
-    asked(HEAD % (b"200 OK", 0), heard, expires="voilà".encode().decode("latin-1"))
+    request_from_scripted_store(HEAD % (b"200 OK", 0), heard, expires="voilà".encode().decode("latin-1"))
     assert "\r\nexpires: voilà\r\n".encode() in heard[0]
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        asked(HEAD % (b"200 OK", 0), expires="voil\xe0")
+        request_from_scripted_store(HEAD % (b"200 OK", 0), expires="voil\xe0")

@@ -22,7 +22,7 @@ from tests.simulators.object_store import SimObjectStore
 from tests.simulators.simulated_host import SeededRandomness, SimClock
 from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make_storage_service, send_s3_request
 
-COPY = "x-amz-copy-source"
+COPY_SOURCE_HEADER = "x-amz-copy-source"
 CONTENT = b"content"
 
 
@@ -32,7 +32,7 @@ class Installation:
     def __init__(self):
         self.randomness = SeededRandomness(1, "installation")
         self.store, self.keys = SimObjectStore(Random(1)), FakeKms(self.randomness)
-        self.first, self.second = self.keys.make(1), self.keys.make(2)
+        self.first, self.second = self.keys.create_key(1), self.keys.create_key(2)
         self.owner = PermissiveAuthorizer(self.first)
 
     async def call(self, method, path, headers=None, body=b"", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES):
@@ -48,7 +48,7 @@ class Installation:
         return got.content, got.headers[KMS_KEY_HEADER], parse_tagging_document(tags.content)
 
 
-def within(scenario, **headers):
+def run_with_installation(scenario, **headers):
     """Run a scenario with an installation whose object was stored with these headers."""
 
     async def main():
@@ -60,31 +60,31 @@ def within(scenario, **headers):
     simulate(main)
 
 
-def test_a_full_disk_takes_no_object_but_lets_them_be_read_and_deleted():
+def test_a_full_disk_rejects_writes_but_allows_reads_and_deletions():
     async def scenario(one):
         one.store._get_free_bytes = lambda: len(CONTENT) - 1  # noqa: SLF001
-        for headers, body in (({}, CONTENT), ({COPY: "bucket/old"}, b"")):
+        for headers, body in (({}, CONTENT), ({COPY_SOURCE_HEADER: "bucket/old"}, b"")):
             refused = await one.call("PUT", "/bucket/new", headers, body)
             assert (refused.status, b"QuotaExceeded" in refused.content) == (403, True)
         assert (await one.read())[0] == CONTENT
         await one.call("DELETE", "/bucket/old")
         assert not [name for name in one.store.entries if name.startswith("bucket/")]
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_a_copy_has_no_lock_but_its_own():
+def test_a_copy_does_not_inherit_the_lock_of_its_source():
     """The lock of its source would need a permission that nobody was asked for."""
 
     async def scenario(one):
-        copied = {COPY: "bucket/old", "x-amz-object-lock-legal-hold": "ON"}
+        copied = {COPY_SOURCE_HEADER: "bucket/old", "x-amz-object-lock-legal-hold": "ON"}
         await one.call("PUT", "/bucket/new", copied)
         headers = one.store.entries["bucket/new"].headers
         assert "x-amz-object-lock-mode" not in headers
         assert (headers["x-amz-object-lock-legal-hold"], headers["content-type"]) == ("ON", "text/x")
 
     lock = {"x_amz_object_lock_mode": "COMPLIANCE", "x_amz_object_lock_retain_until_date": "2999-01-01T00:00:00Z"}
-    within(scenario, **lock, content_type="text/x")
+    run_with_installation(scenario, **lock, content_type="text/x")
 
 
 @pytest.mark.parametrize(
@@ -94,10 +94,10 @@ def test_a_copy_of_tags_needs_permission(tags, directive, copies):
     """For tags that are there, and that the request does not replace."""
 
     async def scenario(one):
-        await one.call("PUT", "/bucket/new", {COPY: "bucket/old", "x-amz-tagging-directive": directive})
+        await one.call("PUT", "/bucket/new", {COPY_SOURCE_HEADER: "bucket/old", "x-amz-tagging-directive": directive})
         assert one.owner.asked[-1].copies_tags is copies
 
-    within(scenario, x_amz_tagging=tags)
+    run_with_installation(scenario, x_amz_tagging=tags)
 
 
 @pytest.mark.parametrize("tagging", ["keystead=x", "keystead=", "keystead", "a=b&key%73tead="])
@@ -105,12 +105,12 @@ def test_no_client_sets_the_tag_that_once_had_the_data_key(tagging):
     """Also not by copying."""
 
     async def scenario(one):
-        copied = {COPY: "bucket/old", "x-amz-tagging-directive": "REPLACE"}
+        copied = {COPY_SOURCE_HEADER: "bucket/old", "x-amz-tagging-directive": "REPLACE"}
         for more in ({}, copied):
             refused = await one.call("PUT", "/bucket/new", {"x-amz-tagging": tagging, **more})
             assert b"InvalidTag" in refused.content
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_a_data_key_in_a_tag_still_counts():
@@ -133,10 +133,10 @@ def test_a_data_key_in_a_tag_still_counts():
             ).status == 200
             assert await one.read(level=level) == (CONTENT, one.second, {"a": tag})
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_an_older_backup_opens_what_it_was_made_beside():
+def test_an_older_backup_still_decrypts_the_objects_of_its_time():
     """It lacks the key's newer material, under which the data keys were encrypted since."""
 
     async def scenario(one):
@@ -147,7 +147,7 @@ def test_an_older_backup_opens_what_it_was_made_beside():
             one.keys.versions[one.first] = restored
             assert (await one.read())[0] == CONTENT
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_a_former_key_never_opens_an_object():
@@ -158,17 +158,17 @@ def test_a_former_key_never_opens_an_object():
         one.keys.versions[one.second] = 0
         assert b"InvalidCiphertext" in (await one.call("GET", "/bucket/old")).content
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_data_keys_are_encrypted_again_once_the_upgrade_is_finished():
+def test_data_keys_are_rewrapped_only_after_the_upgrade_is_finished():
     """Processes of the version before would look for the new one in a tag."""
 
     async def scenario(one):
         refused = await one.call("POST", "/bucket/old?rewrap", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1)
         assert (refused.status, b"keystead upgrade finish" in refused.content) == (400, True)
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_nothing_is_left_of_a_deleted_object():
@@ -184,54 +184,56 @@ def test_nothing_is_left_of_a_deleted_object():
         await one.call("DELETE", "/bucket/new")
         assert list(one.store.entries) == ["keystead-system/amended/bucket"]
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def changed(one, path, change):
+def change_stored_headers(one, path, change):
     """Change the headers that the object store has for an object."""
     entry = one.store.entries[path]
     one.store.entries[path] = replace(entry, headers={**entry.headers, **change})
 
 
 @pytest.mark.parametrize("change", [{"content-type": "text/html"}, {"x-amz-meta-a": "c"}, {"x-amz-meta-d": "e"}])
-def test_an_object_is_read_only_with_its_own_description(change):
+def test_an_object_with_altered_metadata_cannot_be_read(change):
     """A browser would run the script in a text that the object store calls a page."""
 
     async def scenario(one):
-        replacing = {COPY: "bucket/old", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
-        await one.call("PUT", "/bucket/copied", {COPY: "bucket/old"})
+        replacing = {COPY_SOURCE_HEADER: "bucket/old", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
+        await one.call("PUT", "/bucket/copied", {COPY_SOURCE_HEADER: "bucket/old"})
         await one.call("PUT", "/bucket/described", replacing)
         for name, described in (("old", "text/x"), ("copied", "text/x"), ("described", "text/y")):
             assert (await one.call("GET", f"/bucket/{name}")).headers["content-type"] == described
-            changed(one, f"bucket/{name}", change)
+            change_stored_headers(one, f"bucket/{name}", change)
             assert (await one.call("GET", f"/bucket/{name}")).status == 500
         # Whoever may read it can describe it anew.
         await one.call("PUT", "/bucket/old", replacing)
         assert (await one.call("GET", "/bucket/old")).headers["content-type"] == "text/y"
 
-    within(scenario, content_type="text/x", x_amz_meta_a="b")
+    run_with_installation(scenario, content_type="text/x", x_amz_meta_a="b")
 
 
 @pytest.mark.parametrize("change", [{"cache-control": "private"}, {"x-amz-storage-class": "OTHER"}])
-def test_what_object_stores_add_does_no_harm(change):
+def test_headers_added_by_the_object_store_do_no_harm(change):
     """Some say for how long an answer may be kept."""
 
     async def scenario(one):
-        changed(one, "bucket/old", change)
+        change_stored_headers(one, "bucket/old", change)
         assert (await one.read())[0] == CONTENT
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_nobody_passes_an_object_off_as_one_without_a_seal():
+def test_removing_the_metadata_seal_of_an_object_is_detected():
     """Objects of earlier versions have none."""
 
     async def scenario(one):
         original = decode_envelope(one.store.entries["bucket/old"].headers[ENVELOPE_HEADER])
-        changed(one, "bucket/old", {ENVELOPE_HEADER: original.data_key.encode(), "content-type": "text/html"})
+        change_stored_headers(
+            one, "bucket/old", {ENVELOPE_HEADER: original.data_key.encode(), "content-type": "text/html"}
+        )
         assert (await one.call("GET", "/bucket/old")).status == 500
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_objects_of_earlier_versions_are_read_and_described():
@@ -245,29 +247,33 @@ def test_objects_of_earlier_versions_are_read_and_described():
             CONTENT,
             level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1,
         )
-        replacing = {COPY: "bucket/earlier", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
+        replacing = {
+            COPY_SOURCE_HEADER: "bucket/earlier",
+            "x-amz-metadata-directive": "REPLACE",
+            "content-type": "text/y",
+        }
         for path in ("/bucket/earlier", "/bucket/copied"):
             await one.call("PUT", path, replacing)
             read = await one.call("GET", path)
             assert (read.content, read.headers["content-type"]) == (CONTENT, "text/y")
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize(
     ("asked", "found"), [("0-", (0, 7)), ("2-99999", (2, 7)), (f"0-{'9' * 5_000}", None), (f"-{'9' * 5_000}", None)]
 )
-def test_a_range_without_bounds_is_no_range(asked, found):
+def test_a_range_without_usable_bounds_is_ignored(asked, found):
     """Not even Python reads such numbers."""
     stored = SimpleNamespace(size=7, etag="a", response=SimpleNamespace(headers={}))
     assert parse_byte_range({"range": f"bytes={asked}"}, stored) == found
 
 
-def test_a_copy_of_an_object_onto_itself_changes_something():
+def test_a_copy_of_an_object_onto_itself_must_change_something():
     """Amazon S3 refuses any other, so clients expect that."""
 
     async def scenario(one):
-        same = {COPY: "bucket/old"}
+        same = {COPY_SOURCE_HEADER: "bucket/old"}
         assert (await one.call("PUT", "/bucket/old", same)).status == 400
         for change in (
             {KMS_KEY_HEADER: one.second},
@@ -276,10 +282,10 @@ def test_a_copy_of_an_object_onto_itself_changes_something():
         ):
             assert (await one.call("PUT", "/bucket/old", same | change)).status == 200
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_the_range_of_an_object_is_described():
+def test_head_object_supports_ranges():
     """Clients ask for it before they read there."""
 
     async def scenario(one):
@@ -288,18 +294,20 @@ def test_the_range_of_an_object_is_described():
         assert answer.headers["content-range"] == f"bytes 2-3/{len(CONTENT)}"
         assert (await one.call("HEAD", "/bucket/old", {"Range": "bytes=7-"})).status == 416
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
-def test_a_condition_on_a_missing_object_is_about_no_object():
+def test_a_conditional_request_for_a_missing_object_reports_it_missing():
     """It was told as a condition that does not hold, though there is nothing that it could hold for."""
 
     async def scenario(one):
         assert (await one.call("PUT", "/bucket/new", {"If-Match": '"1"'})).status == 404
         assert (await one.call("PUT", "/bucket/old", {"If-Match": '"1"'})).status == 412
-        assert (await one.call("PUT", "/bucket/new", {"If-Match": '"1"', COPY: "bucket/old"})).status == 404
+        assert (
+            await one.call("PUT", "/bucket/new", {"If-Match": '"1"', COPY_SOURCE_HEADER: "bucket/old"})
+        ).status == 404
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_metadata_without_a_value_stays():
@@ -309,12 +317,14 @@ def test_metadata_without_a_value_stays():
         note, other = "x-amz-meta-note", "x-amz-meta-other"
         await one.call("PUT", "/bucket/a", {note: "", other: "x"}, CONTENT)
         assert note not in one.store.entries["bucket/a"].headers
-        await one.call("PUT", "/bucket/b", {COPY: "bucket/a"})
-        await one.call("PUT", "/bucket/c", {COPY: "bucket/a", "x-amz-metadata-directive": "REPLACE", other: ""})
+        await one.call("PUT", "/bucket/b", {COPY_SOURCE_HEADER: "bucket/a"})
+        await one.call(
+            "PUT", "/bucket/c", {COPY_SOURCE_HEADER: "bucket/a", "x-amz-metadata-directive": "REPLACE", other: ""}
+        )
         await one.call("PUT", "/bucket/a?tagging", body=render_tagging_document({"team": "red"}))
         for path, wanted in (("a", {note: "", other: "x"}), ("b", {note: "", other: "x"}), ("c", {other: ""})):
             for method in ("GET", "HEAD"):
                 headers = (await one.call(method, f"/bucket/{path}")).headers
                 assert {name: value for name, value in headers.items() if name.startswith("x-amz-meta-")} == wanted
 
-    within(scenario)
+    run_with_installation(scenario)

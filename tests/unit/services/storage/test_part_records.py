@@ -29,13 +29,13 @@ class Store:
         self.kept[name] = content
 
 
-def crc32(content):
+def compute_crc32(content):
     """Return the checksum as clients write it."""
     return b64encode(zlib.crc32(content).to_bytes(4, "big")).decode()
 
 
-COMPOSITE = b64encode(hashlib.sha1(b"".join(hashlib.sha1(part).digest() for part in PARTS)).digest()).decode()  # noqa: S324
-RIGHT = [{"crc32": crc32(part)} for part in PARTS]
+COMPOSITE_CHECKSUM = b64encode(hashlib.sha1(b"".join(hashlib.sha1(part).digest() for part in PARTS)).digest()).decode()  # noqa: S324
+CORRECT_CHECKSUMS = [{"crc32": compute_crc32(part)} for part in PARTS]
 
 
 def verify(of_parts, of_whole, disturb=None):
@@ -62,30 +62,30 @@ def verify(of_parts, of_whole, disturb=None):
 
 @pytest.mark.parametrize(
     "of_whole",
-    [{}, {"crc32": crc32(b"".join(PARTS))}, {"sha1": f"{COMPOSITE}-3"}],
+    [{}, {"crc32": compute_crc32(b"".join(PARTS))}, {"sha1": f"{COMPOSITE_CHECKSUM}-3"}],
 )
-def test_right_checksums_are_accepted(of_whole):
+def test_correct_checksums_are_accepted(of_whole):
     """Of the content, and of the checksums of its parts."""
-    verify(RIGHT, of_whole)
+    verify(CORRECT_CHECKSUMS, of_whole)
 
 
 @pytest.mark.parametrize(
     ("of_parts", "of_whole", "code"),
     [
-        ([*RIGHT[:2], {"crc32": crc32(b"other")}], {}, "InvalidPart"),
-        ([*RIGHT[:2], {"sha256": "unknown"}], {}, "InvalidPart"),
-        (RIGHT, {"crc32": crc32(b"other")}, "BadDigest"),
-        (RIGHT, {"sha1": f"{COMPOSITE}-2"}, "BadDigest"),
-        (RIGHT, {"sha256": "unknown"}, "BadDigest"),
+        ([*CORRECT_CHECKSUMS[:2], {"crc32": compute_crc32(b"other")}], {}, "InvalidPart"),
+        ([*CORRECT_CHECKSUMS[:2], {"sha256": "unknown"}], {}, "InvalidPart"),
+        (CORRECT_CHECKSUMS, {"crc32": compute_crc32(b"other")}, "BadDigest"),
+        (CORRECT_CHECKSUMS, {"sha1": f"{COMPOSITE_CHECKSUM}-2"}, "BadDigest"),
+        (CORRECT_CHECKSUMS, {"sha256": "unknown"}, "BadDigest"),
     ],
 )
-def test_others_are_refused(of_parts, of_whole, code):
+def test_wrong_checksums_are_rejected(of_parts, of_whole, code):
     """Also those that nobody can verify."""
     with pytest.raises(ServiceError, match=code):
         verify(of_parts, of_whole)
 
 
-def test_what_is_kept_belongs_to_its_part():
+def test_a_stored_record_is_bound_to_its_part():
     """The object store cannot exchange it."""
     with pytest.raises(SealError):
-        verify(RIGHT, {}, lambda kept: kept.update({"0": kept["1"]}))
+        verify(CORRECT_CHECKSUMS, {}, lambda kept: kept.update({"0": kept["1"]}))

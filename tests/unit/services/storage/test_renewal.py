@@ -12,12 +12,12 @@ from keystead.services.authentication.record_resealing import BucketRecordReencr
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.record_renewal import BucketRecordReencryptor
 from keystead.services.storage.ttl_cache import TtlCache
-from tests.simulators.parties import person
+from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, SettableClock
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 from tests.unit.services.storage.test_records import Store as EmptyStore
 
-MINUTE = 60_000
+MINUTE_MS = 60_000
 NAMES = [f"bucket-{number:03}" for number in range(150)]
 
 
@@ -37,7 +37,7 @@ class Store(EmptyStore):
         listed = "".join(f"<Contents><Key>buckets/{one}</Key></Contents>" for one in sorted(self.objects)[after:][:100])
         more = after + 100 < len(self.objects)
         rest = f"<IsTruncated>true</IsTruncated><NextContinuationToken>{after + 100}</NextContinuationToken>" * more
-        return Answer(), f"<ListBucketResult>{listed}{rest}</ListBucketResult>".encode()
+        return SuccessResponse(), f"<ListBucketResult>{listed}{rest}</ListBucketResult>".encode()
 
     async def get(self, name):
         """Return an object with its ETag."""
@@ -54,12 +54,12 @@ class Store(EmptyStore):
         return True
 
 
-def records_of(store):
+def make_bucket_records(store):
     """Return the records in an object store."""
     return BucketRecordStore(store, TtlCache(store, SettableClock()))
 
 
-class Answer:
+class SuccessResponse:
     """A successful answer."""
 
     status = 200
@@ -70,7 +70,7 @@ class Installation:
 
     def __init__(self):
         self.domain = Domain()
-        self.storage = person("storage")
+        self.storage = make_person("storage")
         self.host = Host("a", self.domain, Database(), Wire())
         self.domain.set_operators(self.host.person, self.storage)
         self.host.start().credentials.create_root(ACCOUNT)
@@ -78,15 +78,15 @@ class Installation:
         self.sealing = BucketRecordReencrypter(lambda: self.keys, SEEDED_RANDOMNESS)
         self.store = Store()
         for name in NAMES:
-            self.store.objects[name] = encrypt_bucket_record(self.bucket(name), self.keys, SEEDED_RANDOMNESS)
-        self.renewal = BucketRecordReencryptor(self.store, records_of(self.store), self.renew)
+            self.store.objects[name] = encrypt_bucket_record(self.get_bucket_record(name), self.keys, SEEDED_RANDOMNESS)
+        self.renewal = BucketRecordReencryptor(self.store, make_bucket_records(self.store), self.renew)
 
     @property
     def keys(self):
         """The present keys of buckets."""
         return self.host.credentials.contents_without_identities.bucket_keys
 
-    def bucket(self, name):
+    def get_bucket_record(self, name):
         """Return the record of a bucket."""
         return Bucket(name=name, account=ACCOUNT, region="us-east-1", created=1)
 
@@ -94,64 +94,66 @@ class Installation:
         """Ask the authentication service."""
         return self.sealing.reseal(ResealBucketRecordsRequest(generation, tuple(records)), self.storage.operator.id)
 
-    def look(self, now):
+    def poll(self, now):
         """Have both services look for news."""
         asyncio.run(self.renewal.poll())
         self.host.follow(renewed=self.sealing.reported_generations, now=now)
 
-    def generations(self):
+    def list_generations(self):
         """Return the generations of the keys that open records."""
         return [key.generation for key in self.keys]
 
 
-def test_a_former_key_ends_when_no_record_needs_it():
+def test_a_replaced_key_is_deleted_when_no_record_needs_it():
     """Ten minutes after its replacement at the earliest. All buckets are there before and after."""
     installation = Installation()
-    installation.look(DEFAULT_TIME_MS)
+    installation.poll(DEFAULT_TIME_MS)
     first = installation.keys
     installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
-    installation.host.follow(renewed=installation.sealing.reported_generations, now=DEFAULT_TIME_MS + 20 * MINUTE)
-    assert installation.generations() == [2, 1]
-    installation.look(DEFAULT_TIME_MS + 1)
+    installation.host.follow(renewed=installation.sealing.reported_generations, now=DEFAULT_TIME_MS + 20 * MINUTE_MS)
+    assert installation.list_generations() == [2, 1]
+    installation.poll(DEFAULT_TIME_MS + 1)
     assert installation.store.writes == len(NAMES)
-    installation.look(DEFAULT_TIME_MS + MINUTE)
-    assert installation.generations() == [2, 1]
-    installation.look(DEFAULT_TIME_MS + 10 * MINUTE)
-    assert installation.generations() == [2]
+    installation.poll(DEFAULT_TIME_MS + MINUTE_MS)
+    assert installation.list_generations() == [2, 1]
+    installation.poll(DEFAULT_TIME_MS + 10 * MINUTE_MS)
+    assert installation.list_generations() == [2]
     assert installation.store.writes == len(NAMES)
     for name in NAMES:
-        assert decrypt_bucket_record(installation.store.objects[name], name, installation.keys) == installation.bucket(
-            name
-        )
-        assert decrypt_bucket_record(installation.store.objects[name], name, first) == installation.bucket(
+        assert decrypt_bucket_record(
+            installation.store.objects[name], name, installation.keys
+        ) == installation.get_bucket_record(name)
+        assert decrypt_bucket_record(installation.store.objects[name], name, first) == installation.get_bucket_record(
             name
         )  # in a backup
     with pytest.raises(SealError):
         decrypt_bucket_record(
-            encrypt_bucket_record(installation.bucket("false"), first, SEEDED_RANDOMNESS), "false", installation.keys
+            encrypt_bucket_record(installation.get_bucket_record("false"), first, SEEDED_RANDOMNESS),
+            "false",
+            installation.keys,
         )
 
 
-def test_a_storage_service_that_is_away_keeps_its_key():
+def test_the_key_of_an_offline_storage_service_is_retained():
     """Until the domain has removed it."""
     installation = Installation()
-    installation.look(DEFAULT_TIME_MS)
-    other = person("other-storage")
+    installation.poll(DEFAULT_TIME_MS)
+    other = make_person("other-storage")
     installation.domain.set_operators(installation.host.person, installation.storage, other)
     installation.sealing.reseal(ResealBucketRecordsRequest(1, ()), other.operator.id)
     installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
     for _ in range(3):
-        installation.look(DEFAULT_TIME_MS + 60 * MINUTE)
-    assert installation.generations() == [2, 1]
+        installation.poll(DEFAULT_TIME_MS + 60 * MINUTE_MS)
+    assert installation.list_generations() == [2, 1]
     installation.domain.set_operators(installation.host.person, installation.storage)
-    installation.look(DEFAULT_TIME_MS + 60 * MINUTE)
-    assert installation.generations() == [2]
+    installation.poll(DEFAULT_TIME_MS + 60 * MINUTE_MS)
+    assert installation.list_generations() == [2]
 
 
-def test_what_a_client_changes_meanwhile_stays():
+def test_a_concurrent_change_by_a_client_is_not_overwritten():
     """The renewal gives way, and comes back."""
     installation = Installation()
-    installation.look(DEFAULT_TIME_MS)
+    installation.poll(DEFAULT_TIME_MS)
     installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
     get = installation.store.get
 
@@ -166,11 +168,11 @@ def test_what_a_client_changes_meanwhile_stays():
 
     installation.store.get = overtaken
     with pytest.raises(ServiceError):
-        installation.look(DEFAULT_TIME_MS)
+        installation.poll(DEFAULT_TIME_MS)
     installation.store.get = get
-    installation.look(DEFAULT_TIME_MS)
-    installation.look(DEFAULT_TIME_MS + 10 * MINUTE)
-    assert installation.generations() == [2]
+    installation.poll(DEFAULT_TIME_MS)
+    installation.poll(DEFAULT_TIME_MS + 10 * MINUTE_MS)
+    assert installation.list_generations() == [2]
     assert decrypt_bucket_record(installation.store.objects[NAMES[70]], NAMES[70], installation.keys).created == 2
 
 
@@ -185,7 +187,7 @@ def test_an_authentication_service_of_version_0_2_is_left_alone():
             asked.set()
             raise PeerUnavailable("closed")
 
-        renewal = BucketRecordReencryptor(installation.store, records_of(installation.store), refused)
+        renewal = BucketRecordReencryptor(installation.store, make_bucket_records(installation.store), refused)
         running = asyncio.create_task(renewal.run(problems.append))
         await asked.wait()
         running.cancel()

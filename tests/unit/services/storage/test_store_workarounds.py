@@ -14,15 +14,15 @@ from keystead.services.storage.null_versions import ObjectVersions
 from keystead.services.storage.store_products import ObjectStoreSoftware, detect_object_store_product
 from keystead.services.storage.versions import StoredVersion
 from tests.simulators.object_store import SimObjectStore, StoreResponse
-from tests.unit.services.storage.test_objects import within
+from tests.unit.services.storage.test_objects import run_with_installation
 
-DRAFT = {"Key": "state", "Value": "draft"}
+DRAFT_TAG = {"Key": "state", "Value": "draft"}
 RULES = encode_document(
-    "LifecycleConfiguration", {"Rule": {"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT}}}
+    "LifecycleConfiguration", {"Rule": {"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT_TAG}}}
 )
 
 
-def at(second):
+def make_timestamp(second):
     return datetime(2026, 1, 1, second=second, tzinfo=UTC)
 
 
@@ -50,10 +50,10 @@ def test_a_store_is_recognized_by_its_response(headers, product):
 )
 def test_the_current_version_stays_if_seaweedfs_would_skip_the_null_version(null_second, deleted, is_refused):
     folder = [
-        StoredVersion("6new", is_latest=True, is_delete_marker=False, modified=at(3)),
-        StoredVersion("7old", is_latest=False, is_delete_marker=False, modified=at(1)),
+        StoredVersion("6new", is_latest=True, is_delete_marker=False, modified=make_timestamp(3)),
+        StoredVersion("7old", is_latest=False, is_delete_marker=False, modified=make_timestamp(1)),
     ]
-    stack = ObjectVersions(folder, at(null_second))
+    stack = ObjectVersions(folder, make_timestamp(null_second))
     if is_refused:
         with pytest.raises(ServiceError, match="cannot make the version with the ID null current"):
             stack.check_deletion("6new", deleted)
@@ -63,8 +63,8 @@ def test_the_current_version_stays_if_seaweedfs_would_skip_the_null_version(null
 
 def test_only_enabled_rules_with_tags_have_a_tag_filter():
     rules = [
-        ("Rule", {"ID": "both", "Status": "Enabled", "Filter": {"And": {"Prefix": "a", "Tag": DRAFT}}}),
-        ("Rule", {"ID": "off", "Status": "Disabled", "Filter": {"Tag": DRAFT}}),
+        ("Rule", {"ID": "both", "Status": "Enabled", "Filter": {"And": {"Prefix": "a", "Tag": DRAFT_TAG}}}),
+        ("Rule", {"ID": "off", "Status": "Disabled", "Filter": {"Tag": DRAFT_TAG}}),
         ("Rule", {"ID": "prefix", "Status": "Enabled", "Filter": {"Prefix": "a"}}),
     ]
     assert find_tag_filters(encode_document("LifecycleConfiguration", rules)) == [
@@ -100,7 +100,7 @@ def test_an_earlier_version_is_read_and_copied_without_a_condition():
         copy = await installation.call("PUT", "/bucket/new", {"x-amz-copy-source": "/bucket/old?versionId=1"})
         assert copy.status == 200
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class StoreThatSendsTheNextVersion(SimObjectStore):
@@ -125,7 +125,7 @@ def test_a_ranged_read_during_a_write_is_retried_instead_of_reporting_damage():
         response = await installation.call("GET", "/bucket/racing", {"range": "bytes=0-4"})
         assert (response.status, response.content) == (206, b"later")
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class StoreThatFailsOneRangedRead(StoreThatSendsTheNextVersion):
@@ -145,7 +145,7 @@ def test_a_ranged_read_is_retried_after_a_server_error_only_if_the_object_was_re
         installation.store.next_version = lambda: installation.call("PUT", written, {}, b"later content")
         assert (await installation.call("GET", "/bucket/old", {"range": "bytes=0-4"})).status == status
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class CephDuringDeletion(SimObjectStore):
@@ -175,7 +175,7 @@ def test_an_object_that_ceph_is_deleting_is_missing_instead_of_damaged(method, p
         response = await installation.call(method, path, headers)
         assert (response.status, b"NoSuchKey" in response.content) == (404, True)
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize(("empty_reads", "status"), [(2, 200), (1000, 404)])
@@ -185,7 +185,7 @@ def test_what_ceph_leaves_of_a_version_null_hides_an_older_version_only_if_it_st
         installation.store.entries, installation.store.remaining_reads = entries, empty_reads
         assert (await installation.call("GET", "/bucket/old")).status == status
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 class StoreWithLateRule(SimObjectStore):
@@ -210,7 +210,7 @@ def test_a_change_of_tags_is_undone_if_a_conflicting_rule_arrives_meanwhile():
         assert response.status == 501
         assert (await installation.read())[2] == {"state": "draft"}
 
-    within(scenario, x_amz_tagging="state=draft")
+    run_with_installation(scenario, x_amz_tagging="state=draft")
 
 
 class SlowStore(SimObjectStore):
@@ -259,7 +259,7 @@ def test_a_conditional_request_is_rejected_while_an_earlier_one_is_running(earli
         store.resume.set()
         assert (await earlier).status in (200, 204)
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_a_conditional_write_is_rejected_if_a_deletion_overtook_it():
@@ -271,7 +271,7 @@ def test_a_conditional_write_is_rejected_if_a_deletion_overtook_it():
         assert (await write).status == 409
         assert (await installation.call("PUT", "/bucket/old", {"if-none-match": "*"})).status == 200
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
@@ -287,7 +287,7 @@ def test_a_write_waits_while_a_conditional_request_is_committed(method):
         assert (await later).status == 200
         assert (await installation.read())[0] == b"plain"
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize(("versioning", "is_earlier_conditional"), [("", False), ("Enabled", True)])
@@ -300,7 +300,7 @@ def test_overlapping_writes_that_seaweedfs_orders_correctly_are_left_to_it(versi
         store.resume.set()
         assert (await earlier).status == (412 if is_earlier_conditional else 200)
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 @pytest.mark.parametrize(("first_method", "second_method"), [("PUT", "DELETE"), ("DELETE", "PUT")])
@@ -316,7 +316,7 @@ def test_a_write_and_a_deletion_take_turns_on_ceph(first_method, second_method):
         assert {(await first).status, (await second).status} == {200, 204}
         assert ("bucket/old" in store.entries) == (second_method == "PUT")
 
-    within(scenario)
+    run_with_installation(scenario)
 
 
 def test_a_slow_upload_does_not_delay_a_deletion_on_ceph():
@@ -328,4 +328,4 @@ def test_a_slow_upload_does_not_delay_a_deletion_on_ceph():
         store.resume.set()
         assert (await upload).status == 200
 
-    within(scenario)
+    run_with_installation(scenario)

@@ -23,7 +23,7 @@ class Client:
         self.is_gone = True
 
 
-def test_the_slowest_client_gives_way():
+def test_the_slowest_client_is_evicted():
     """But only if there is no room, and it is slow indeed."""
     clock, slow, fast, another = SettableClock(), Client(), Client(), Client()
     transfers = TransferLimiter(clock, max_transfers=2)

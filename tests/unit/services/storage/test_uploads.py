@@ -44,7 +44,7 @@ class Store:
         return SimpleNamespace(status=200, headers={}), encode_document("Answer", [("UploadId", "one"), *found])
 
 
-class Customers:
+class FakeDataKeyProvider:
     """Permits every request."""
 
     async def authorize_request(self, _received):
@@ -74,11 +74,11 @@ def serve(store, operation, method, target, **headers):
     given = {"host": "localhost"} | {name.replace("_", "-"): value for name, value in headers.items()}
     received = ReceivedRequest(parse_s3_request(method, path.encode(), query.encode(), given, "localhost"), None)
     return asyncio.run(
-        getattr(MultipartUploadHandler(store, Customers(), Objects(), None, None), operation)(received, None)
+        getattr(MultipartUploadHandler(store, FakeDataKeyProvider(), Objects(), None, None), operation)(received, None)
     )
 
 
-def test_nobody_ends_an_upload_by_another_bucket():
+def test_an_upload_cannot_be_ended_through_another_bucket():
     """Its id is in URLs that people pass on."""
     store = Store()
     serve(store, "create", "POST", "/bucket/key?uploads")
@@ -91,7 +91,7 @@ def test_nobody_ends_an_upload_by_another_bucket():
         serve(store, "abort", "DELETE", "/bucket/key?uploadId=one")
 
 
-class Completed(Store):
+class StoreWithCompletedUpload(Store):
     """An object store that has completed the upload, whose sender was killed before it heard of that."""
 
     def __init__(self, original):
@@ -108,7 +108,7 @@ class Completed(Store):
         return SimpleNamespace(headers=headers, close=lambda: None)
 
 
-class Listed:
+class CompletionBody:
     """The body of a request that completes an upload."""
 
     async def iter_any(self):
@@ -123,24 +123,24 @@ def complete(store):
     )
     headers = {"host": "localhost", "content-length": str(body)}
     received = ReceivedRequest(parse_s3_request("POST", path, b"uploadId=one", headers, "localhost"), None)
-    http = SimpleNamespace(content=Listed(), headers={}, scheme="http", host="localhost", path="/bucket/key")
-    uploads = MultipartUploadHandler(store, Customers(), Objects(), None, None)
+    http = SimpleNamespace(content=CompletionBody(), headers={}, scheme="http", host="localhost", path="/bucket/key")
+    uploads = MultipartUploadHandler(store, FakeDataKeyProvider(), Objects(), None, None)
     return asyncio.run(uploads.complete(received, http)).body
 
 
-def test_whoever_did_not_hear_that_an_upload_is_complete_asks_again():
+def test_completing_an_upload_can_be_retried_after_a_lost_response():
     """The object tells by its data key which upload made it."""
-    store = Completed(DATA_KEY.encode())
+    store = StoreWithCompletedUpload(DATA_KEY.encode())
     for _ in range(2):
         serve(store, "create", "POST", "/bucket/key?uploads")
         assert b"made-2" in complete(store)
-    other = Completed("another one")
+    other = StoreWithCompletedUpload("another one")
     serve(other, "create", "POST", "/bucket/key?uploads")
     with pytest.raises(ServiceError, match="NoSuchUpload"):
         complete(other)
 
 
-def test_a_part_is_never_more_than_the_range_that_is_asked_for():
+def test_a_copied_part_never_exceeds_the_requested_range():
     """A malformed range means the whole object only to those who read."""
     store, target = Store(), "/bucket/key?partNumber=1&uploadId=one"
     serve(store, "create", "POST", "/bucket/key?uploads")

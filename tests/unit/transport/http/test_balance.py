@@ -33,7 +33,7 @@ class Member:
         return self.can_serve
 
 
-def among(story: Callable[[Sequence[Member]], Awaitable[None]], *loads: tuple[float, int]) -> None:
+def run_with_members(story: Callable[[Sequence[Member]], Awaitable[None]], *loads: tuple[float, int]) -> None:
     """Tell a story of processes, of each of which the demand and the number of connections are given."""
 
     async def told() -> None:
@@ -47,7 +47,7 @@ def among(story: Callable[[Sequence[Member]], Awaitable[None]], *loads: tuple[fl
     simulate(told, 1)
 
 
-def test_each_knows_how_busy_the_others_are() -> None:
+def test_each_process_knows_the_load_of_the_others() -> None:
     """A new connection counts at once, and demand after a moment."""
 
     async def story(members: Sequence[Member]) -> None:
@@ -57,10 +57,10 @@ def test_each_knows_how_busy_the_others_are() -> None:
         other.balance.publish_connection_count()
         assert one.balance.compute_accept_delay() == 0
 
-    among(story, (0.5, 3), (0.5, 1))
+    run_with_members(story, (0.5, 3), (0.5, 1))
 
 
-def test_a_full_process_ends_connections_until_another_has_no_room() -> None:
+def test_an_overloaded_process_sheds_connections_while_another_has_capacity() -> None:
     """As many as it has too many, and after a response."""
 
     async def story(members: Sequence[Member]) -> None:
@@ -68,10 +68,10 @@ def test_a_full_process_ends_connections_until_another_has_no_room() -> None:
         assert [full.balance.shed_connection() for _ in range(9)] == [True] * 4 + [False] * 5
         assert not spare.balance.shed_connection()
 
-    among(story, (1.0, 8), (0.0, 0))
+    run_with_members(story, (1.0, 8), (0.0, 0))
 
 
-def test_who_has_ended_or_cannot_serve_does_not_count() -> None:
+def test_an_exited_or_unready_process_does_not_count() -> None:
     """Others take its clients without hesitation."""
 
     async def story(members: Sequence[Member]) -> None:
@@ -87,7 +87,7 @@ def test_who_has_ended_or_cannot_serve_does_not_count() -> None:
         await asyncio.sleep(MAX_REPORT_AGE_SECONDS + MEASUREMENT_INTERVAL_SECONDS)
         assert one.balance.compute_accept_delay() == 0
 
-    among(story, (0.5, 9), (0.5, 0))
+    run_with_members(story, (0.5, 9), (0.5, 0))
 
 
 def test_servers_on_one_socket_get_the_same_number_of_clients() -> None:

@@ -16,7 +16,7 @@ from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, Re
 from keystead.transport.http.server import Connection
 from tests.simulators.http_server import run_http_server
 
-FRAME_WAIT = HttpLimits(
+LONG_TIMEOUT_LIMITS = HttpLimits(
     first_byte_timeout_seconds=60,
     head_timeout_seconds=60,
     body_timeout_seconds=60,
@@ -24,10 +24,10 @@ FRAME_WAIT = HttpLimits(
     linger_seconds=0.05,
 )
 """No case but those of time is decided by time."""
-BODY_LIMIT = FRAME_WAIT.max_body_bytes
+MAX_BODY_BYTES = LONG_TIMEOUT_LIMITS.max_body_bytes
 
 
-def application(request: HttpRequest, client: Responder) -> None:
+def respond_with_counts(request: HttpRequest, client: Responder) -> None:
     """Answer with the number of bytes and headers received."""
     client.respond(HttpResponse(encode_response_head(200, {}), b"%d %d" % (len(request.body), len(request.values))))
 
@@ -46,17 +46,17 @@ async def exchange(port: int, sent: bytes) -> bytes:
     return bytes(received)
 
 
-def post(headers: str, body: bytes = b"", *, close: bool = True) -> bytes:
+def make_post_request(headers: str, body: bytes = b"", *, close: bool = True) -> bytes:
     """A request with these header lines."""
     ending = "Connection: close\r\n" if close else ""
     return f"POST / HTTP/1.1\r\nHost: localhost\r\n{ending}{headers}\r\n".encode() + body
 
 
 @pytest.fixture(scope="module")
-def patient_port() -> Iterator[int]:
+def shared_server_port() -> Iterator[int]:
     """The port of one server for all cases that leave it as it was."""
     with asyncio.Runner() as runner:
-        server = run_http_server(application, FRAME_WAIT)
+        server = run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS)
         port = runner.run(server.__aenter__())
         stopping = threading.Event()
 
@@ -71,43 +71,49 @@ def patient_port() -> Iterator[int]:
         runner.run(server.__aexit__(None, None, None))
 
 
-REFUSED: dict[str, tuple[bytes, int]] = {
-    "header block of 100 KB": (post(f"X: {'a' * 100_000}\r\n"), 431),
-    "header block of 2 MB": (post(f"X: {'a' * 2_000_000}\r\n"), 431),
+REJECTED_REQUESTS: dict[str, tuple[bytes, int]] = {
+    "header block of 100 KB": (make_post_request(f"X: {'a' * 100_000}\r\n"), 431),
+    "header block of 2 MB": (make_post_request(f"X: {'a' * 2_000_000}\r\n"), 431),
     "header block of 2 MB that does not end": (b"POST / HTTP/1.1\r\nX: " + b"a" * 2_000_000, 431),
     "request line of 20 KB": (b"POST /" + b"a" * 20_000 + b" HTTP/1.1\r\nHost: localhost\r\n\r\n", 431),
-    "header block one byte too large": (post(f"X: {'a' * (16 * 1024 - 41)}\r\n"), 431),
-    "101 headers": (post("".join(f"X-{number}: a\r\n" for number in range(99))), 431),
-    "10,000 headers": (post("".join(f"X-{number}: a\r\n" for number in range(10_000))), 431),
+    "header block one byte too large": (make_post_request(f"X: {'a' * (16 * 1024 - 41)}\r\n"), 431),
+    "101 headers": (make_post_request("".join(f"X-{number}: a\r\n" for number in range(99))), 431),
+    "10,000 headers": (make_post_request("".join(f"X-{number}: a\r\n" for number in range(10_000))), 431),
     "content length and transfer encoding": (
-        post("Content-Length: 4\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
+        make_post_request("Content-Length: 4\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
         400,
     ),
-    "the same content length twice": (post("Content-Length: 1\r\nContent-Length: 1\r\n", b"a"), 400),
-    "two different content lengths": (post("Content-Length: 1\r\nContent-Length: 2\r\n", b"ab"), 400),
+    "the same content length twice": (make_post_request("Content-Length: 1\r\nContent-Length: 1\r\n", b"a"), 400),
+    "two different content lengths": (make_post_request("Content-Length: 1\r\nContent-Length: 2\r\n", b"ab"), 400),
     "bare line feeds": (b"POST / HTTP/1.1\nHost: localhost\n\n", 400),
-    "folded header": (post("X: a\r\n b\r\n"), 400),
-    "space before the colon": (post("X : a\r\n"), 400),
-    "NUL in a header": (post("X: a\0b\r\n"), 400),
-    "NUL in a header's name": (post("X\0: a\r\n"), 400),
-    "a chunk without a size": (post("Transfer-Encoding: chunked\r\n", b"zz\r\n\r\n"), 400),
-    "a chunk longer than its size": (post("Transfer-Encoding: chunked\r\n", b"1\r\nabc\r\n0\r\n\r\n"), 400),
-    "unknown transfer encoding": (post("Transfer-Encoding: xchunked\r\n"), 400),
-    "compressed, then chunked": (post("Transfer-Encoding: gzip, chunked\r\n", b"0\r\n\r\n"), 400),
+    "folded header": (make_post_request("X: a\r\n b\r\n"), 400),
+    "space before the colon": (make_post_request("X : a\r\n"), 400),
+    "NUL in a header": (make_post_request("X: a\0b\r\n"), 400),
+    "NUL in a header's name": (make_post_request("X\0: a\r\n"), 400),
+    "a chunk without a size": (make_post_request("Transfer-Encoding: chunked\r\n", b"zz\r\n\r\n"), 400),
+    "a chunk longer than its size": (
+        make_post_request("Transfer-Encoding: chunked\r\n", b"1\r\nabc\r\n0\r\n\r\n"),
+        400,
+    ),
+    "unknown transfer encoding": (make_post_request("Transfer-Encoding: xchunked\r\n"), 400),
+    "compressed, then chunked": (make_post_request("Transfer-Encoding: gzip, chunked\r\n", b"0\r\n\r\n"), 400),
     "the same in two headers": (
-        post("Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
+        make_post_request("Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
         400,
     ),
     "chunks in HTTP/1.0": (b"POST / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", 400),
     "no host": (b"POST / HTTP/1.1\r\n\r\n", 400),
     "no host, to the path of health checks": (b"POST /healthz HTTP/1.1\r\n\r\n", 400),
     "no host, below the path of health checks": (b"GET /healthz/all HTTP/1.1\r\n\r\n", 400),
-    "two hosts": (post("Host: localhost\r\n"), 400),
+    "two hosts": (make_post_request("Host: localhost\r\n"), 400),
     "a health check with two hosts": (b"GET /healthz HTTP/1.1\r\nHost: a\r\nHost: a\r\n\r\n", 400),
-    "negative content length": (post("Content-Length: -1\r\n"), 400),
-    "content length that is no number": (post("Content-Length: ten\r\n"), 400),
-    "content length beyond all numbers": (post(f"Content-Length: {'9' * 30}\r\n"), 400),
-    "a trailer after the body": (post("Transfer-Encoding: chunked\r\n", b"0\r\nX-Amz-Target: a\r\n\r\n"), 400),
+    "negative content length": (make_post_request("Content-Length: -1\r\n"), 400),
+    "content length that is no number": (make_post_request("Content-Length: ten\r\n"), 400),
+    "content length beyond all numbers": (make_post_request(f"Content-Length: {'9' * 30}\r\n"), 400),
+    "a trailer after the body": (
+        make_post_request("Transfer-Encoding: chunked\r\n", b"0\r\nX-Amz-Target: a\r\n\r\n"),
+        400,
+    ),
     "a tunnel": (b"CONNECT localhost:443 HTTP/1.1\r\nHost: localhost\r\n\r\n", 400),
     "no HTTP": (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", 400),
     "HTTP/2 with prior knowledge": (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 400),
@@ -116,27 +122,27 @@ REFUSED: dict[str, tuple[bytes, int]] = {
     "HTTP/0.9": (b"GET /\r\n\r\n", 400),
     "another method": (b"PAST / HTTP/1.1\r\nHost: localhost\r\n\r\n", 400),
     "a target that is none": (b"POST http://[ HTTP/1.1\r\nHost: localhost\r\n\r\n", 400),
-    "declared body one byte too large": (post(f"Content-Length: {BODY_LIMIT + 1}\r\n"), 413),
+    "declared body one byte too large": (make_post_request(f"Content-Length: {MAX_BODY_BYTES + 1}\r\n"), 413),
     "declared body too large, and sent": (
-        post(f"Content-Length: {BODY_LIMIT + 1}\r\n", bytes(BODY_LIMIT + 1)),
+        make_post_request(f"Content-Length: {MAX_BODY_BYTES + 1}\r\n", bytes(MAX_BODY_BYTES + 1)),
         413,
     ),
     "chunked body one byte too large": (
-        post(
+        make_post_request(
             "Transfer-Encoding: chunked\r\n",
-            b"%x\r\n%b\r\n0\r\n\r\n" % (BODY_LIMIT + 1, bytes(BODY_LIMIT + 1)),
+            b"%x\r\n%b\r\n0\r\n\r\n" % (MAX_BODY_BYTES + 1, bytes(MAX_BODY_BYTES + 1)),
         ),
         413,
     ),
     "chunked body without end": (
-        post("Transfer-Encoding: chunked\r\n", b"fffffff\r\n" + bytes(4 * BODY_LIMIT)),
+        make_post_request("Transfer-Encoding: chunked\r\n", b"fffffff\r\n" + bytes(4 * MAX_BODY_BYTES)),
         413,
     ),
     "the longest body in chunks of one byte": (
-        post("Transfer-Encoding: chunked\r\n", b"1\r\na\r\n" * BODY_LIMIT + b"0\r\n\r\n"),
+        make_post_request("Transfer-Encoding: chunked\r\n", b"1\r\na\r\n" * MAX_BODY_BYTES + b"0\r\n\r\n"),
         413,
     ),
-    "a trailer without end": (post("Transfer-Encoding: chunked\r\n", b"0\r\nX: " + b"a" * 2_000_000), 413),
+    "a trailer without end": (make_post_request("Transfer-Encoding: chunked\r\n", b"0\r\nX: " + b"a" * 2_000_000), 413),
 }
 CODES = {
     400: b"MalformedHttpRequestException",
@@ -146,12 +152,12 @@ CODES = {
 }
 
 
-@pytest.mark.parametrize(("sent", "status"), REFUSED.values(), ids=REFUSED.keys())
-def test_what_is_no_acceptable_request_is_refused_and_the_connection_closed(
-    patient_port: int, sent: bytes, status: int
+@pytest.mark.parametrize(("sent", "status"), REJECTED_REQUESTS.values(), ids=REJECTED_REQUESTS.keys())
+def test_an_invalid_request_is_rejected_and_the_connection_closed(
+    shared_server_port: int, sent: bytes, status: int
 ) -> None:
     """One answer, with the error that clients know, and nothing after it."""
-    answer = asyncio.run(exchange(patient_port, sent))
+    answer = asyncio.run(exchange(shared_server_port, sent))
     head, _, body = answer.partition(b"\r\n\r\n")
     assert head.startswith(f"HTTP/1.1 {status} ".encode())
     assert b"Connection: close" in head
@@ -162,22 +168,24 @@ def test_what_is_no_acceptable_request_is_refused_and_the_connection_closed(
 
 def test_a_request_has_its_path_and_the_values_of_its_headers() -> None:
     """The path of a URL that has none, and values without the blanks around them (RFC 9110, sections 4.2.3 and 5.5)."""
-    reader = RequestReader(FRAME_WAIT, RequestMemoryCounter(), "", secure=False)
+    reader = RequestReader(LONG_TIMEOUT_LIMITS, RequestMemoryCounter(), "", secure=False)
     reader.feed(b"GET http://localhost?a HTTP/1.1\r\nHost: localhost\r\nX:\t a  b \t\r\n\r\n")
     (request,) = reader.requests
     assert (request.path, request.query, request.values) == (b"/", b"a", (b"localhost", b"a  b"))
 
 
-ACCEPTED: dict[str, tuple[bytes, bytes]] = {
-    "the largest header block": (post(f"X: {'a' * (16 * 1024 - 42)}\r\n"), b"0 3"),
-    "100 headers": (post("".join(f"X-{number}: a\r\n" for number in range(98))), b"0 100"),
+ACCEPTED_REQUESTS: dict[str, tuple[bytes, bytes]] = {
+    "the largest header block": (make_post_request(f"X: {'a' * (16 * 1024 - 42)}\r\n"), b"0 3"),
+    "100 headers": (make_post_request("".join(f"X-{number}: a\r\n" for number in range(98))), b"0 100"),
     "the longest body": (
-        post(f"Content-Length: {BODY_LIMIT}\r\n", bytes(BODY_LIMIT)),
-        b"%d 3" % BODY_LIMIT,
+        make_post_request(f"Content-Length: {MAX_BODY_BYTES}\r\n", bytes(MAX_BODY_BYTES)),
+        b"%d 3" % MAX_BODY_BYTES,
     ),
     "the longest body in chunks": (
-        post("Transfer-Encoding: chunked\r\n", b"%x\r\n%b\r\n0\r\n\r\n" % (BODY_LIMIT, bytes(BODY_LIMIT))),
-        b"%d 3" % BODY_LIMIT,
+        make_post_request(
+            "Transfer-Encoding: chunked\r\n", b"%x\r\n%b\r\n0\r\n\r\n" % (MAX_BODY_BYTES, bytes(MAX_BODY_BYTES))
+        ),
+        b"%d 3" % MAX_BODY_BYTES,
     ),
     "HTTP/1.0": (b"POST / HTTP/1.0\r\nContent-Length: 2\r\n\r\nab", b"2 1"),
     "HTTP/1.0 that would go on": (b"POST / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", b"0 1"),
@@ -191,20 +199,22 @@ ACCEPTED: dict[str, tuple[bytes, bytes]] = {
 }
 
 
-@pytest.mark.parametrize(("sent", "body"), ACCEPTED.values(), ids=ACCEPTED.keys())
-def test_what_is_within_the_limits_is_served(patient_port: int, sent: bytes, body: bytes) -> None:
+@pytest.mark.parametrize(("sent", "body"), ACCEPTED_REQUESTS.values(), ids=ACCEPTED_REQUESTS.keys())
+def test_a_request_within_the_limits_is_served(shared_server_port: int, sent: bytes, body: bytes) -> None:
     """Each limit includes its last value."""
-    answer = asyncio.run(exchange(patient_port, sent))
+    answer = asyncio.run(exchange(shared_server_port, sent))
     assert answer.startswith(b"HTTP/1.1 200 ")
     assert answer.endswith(b"\r\n\r\n" + body)
 
 
 def test_a_request_may_come_byte_by_byte() -> None:
     """The head counts once, however it is split, and the connection stays open."""
-    request = post(f"X: {'a' * 300}\r\nContent-Length: 2\r\n", b"ab", close=False)
+    request = make_post_request(f"X: {'a' * 300}\r\nContent-Length: 2\r\n", b"ab", close=False)
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, max_head_bytes=len(request))) as port:
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_head_bytes=len(request))
+        ) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             for _ in range(2):
                 for number in range(len(request)):
@@ -218,18 +228,18 @@ def test_a_request_may_come_byte_by_byte() -> None:
     asyncio.run(script())
 
 
-def test_who_proposes_another_protocol_is_answered_in_this_one() -> None:
+def test_a_protocol_upgrade_is_ignored() -> None:
     """The whole request is served, however it comes, and so is the next: a server may ignore ``Upgrade``."""
     proposal = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA\r\n"
     proposals = [
-        post(f"{proposal}Content-Length: 2\r\n", b"ab", close=False),
-        post(f"{proposal}Transfer-Encoding: chunked\r\n", b"3\r\nabc\r\n0\r\n\r\n", close=False),
-        post(proposal, close=False),
+        make_post_request(f"{proposal}Content-Length: 2\r\n", b"ab", close=False),
+        make_post_request(f"{proposal}Transfer-Encoding: chunked\r\n", b"3\r\nabc\r\n0\r\n\r\n", close=False),
+        make_post_request(proposal, close=False),
     ]
-    requests = b"".join(proposals) + post("Content-Length: 1\r\n", b"a")
+    requests = b"".join(proposals) + make_post_request("Content-Length: 1\r\n", b"a")
 
     async def script() -> None:
-        async with run_http_server(application, FRAME_WAIT) as port:
+        async with run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS) as port:
             for size in (1, 50, len(requests)):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
                 for start in range(0, len(requests), size):
@@ -243,12 +253,14 @@ def test_who_proposes_another_protocol_is_answered_in_this_one() -> None:
     asyncio.run(script())
 
 
-def test_requests_sent_together_are_answered_in_order() -> None:
+def test_pipelined_requests_are_answered_in_order() -> None:
     """Pipelining: each request gets its own answer."""
-    requests = b"".join(post(f"Content-Length: {size}\r\n", bytes(size), close=size == 3) for size in (1, 2, 3))
+    requests = b"".join(
+        make_post_request(f"Content-Length: {size}\r\n", bytes(size), close=size == 3) for size in (1, 2, 3)
+    )
 
     async def script() -> None:
-        async with run_http_server(application, FRAME_WAIT) as port:
+        async with run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS) as port:
             answer = await exchange(port, requests)
         assert answer.count(b"HTTP/1.1 200 ") == 3
         assert [answer.find(body) > 0 for body in (b"1 2", b"2 2", b"3 3")] == [True] * 3
@@ -257,45 +269,45 @@ def test_requests_sent_together_are_answered_in_order() -> None:
     asyncio.run(script())
 
 
-def test_a_request_is_handed_over_when_the_one_before_is_answered() -> None:
+def test_a_request_is_dispatched_after_the_previous_response() -> None:
     """Else the answer to one could be taken for that to the other."""
     held: list[tuple[HttpRequest, Responder]] = []
 
     def holding(request: HttpRequest, client: Responder) -> None:
         if request.body:
-            application(request, client)
+            respond_with_counts(request, client)
         else:
             held.append((request, client))
 
     async def script() -> None:
-        async with run_http_server(holding, FRAME_WAIT) as port:
+        async with run_http_server(holding, LONG_TIMEOUT_LIMITS) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             for _ in range(2):
-                writer.write(post("", close=False))
-                await exchange(port, post("Content-Length: 1\r\n", b"a"))  # by then the other is read too
+                writer.write(make_post_request("", close=False))
+                await exchange(port, make_post_request("Content-Length: 1\r\n", b"a"))  # by then the other is read too
                 assert len(held) == 1
-            application(*held[0])
+            respond_with_counts(*held[0])
             await reader.readuntil(b"\r\n\r\n0 1")
-            application(*held[1])
+            respond_with_counts(*held[1])
             await reader.readuntil(b"\r\n\r\n0 1")
             writer.close()
 
     asyncio.run(script())
 
 
-def test_a_refusal_comes_after_the_answers_to_earlier_requests() -> None:
+def test_a_rejection_follows_the_responses_to_earlier_requests() -> None:
     """Else it could be taken for one of them; it does not matter whether nonsense comes with them or later."""
     received_requests: asyncio.Queue[tuple[HttpRequest, Responder]] = asyncio.Queue()
 
     async def script() -> None:
-        async with run_http_server(lambda *asked: received_requests.put_nowait(asked), FRAME_WAIT) as port:
+        async with run_http_server(lambda *asked: received_requests.put_nowait(asked), LONG_TIMEOUT_LIMITS) as port:
             for together in (True, False):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
-                writer.write(post("", close=False) * 2 + (b"nonsense\r\n\r\n" if together else b""))
+                writer.write(make_post_request("", close=False) * 2 + (b"nonsense\r\n\r\n" if together else b""))
                 first = await received_requests.get()
                 writer.write(b"nonsense\r\n\r\n")
-                application(*first)
-                application(*await received_requests.get())
+                respond_with_counts(*first)
+                respond_with_counts(*await received_requests.get())
                 answers = (await reader.read()).split(b"HTTP/1.1 ")
                 assert [answer[:3] for answer in answers] == [b"", b"200", b"200", b"400"]
                 writer.close()
@@ -303,26 +315,30 @@ def test_a_refusal_comes_after_the_answers_to_earlier_requests() -> None:
     asyncio.run(script())
 
 
-SLOW: dict[str, tuple[bytes, dict[str, float], int | None]] = {
+STALLED_REQUESTS: dict[str, tuple[bytes, dict[str, float], int | None]] = {
     "nothing at all": (b"", {"first_byte_timeout_seconds": 0.05}, None),
     "empty lines only": (b"\r\n\r\n", {"first_byte_timeout_seconds": 0.05}, None),
     "part of the request line": (b"POST", {"head_timeout_seconds": 0.05}, 408),
     "part of the header": (b"POST / HTTP/1.1\r\nHost: localhost\r\n", {"head_timeout_seconds": 0.05}, 408),
-    "part of the body": (post("Content-Length: 10\r\n", b"abc", close=False), {"body_timeout_seconds": 0.05}, 408),
+    "part of the body": (
+        make_post_request("Content-Length: 10\r\n", b"abc", close=False),
+        {"body_timeout_seconds": 0.05},
+        408,
+    ),
     "part of a chunk": (
-        post("Transfer-Encoding: chunked\r\n", b"5\r\nab", close=False),
+        make_post_request("Transfer-Encoding: chunked\r\n", b"5\r\nab", close=False),
         {"body_timeout_seconds": 0.05},
         408,
     ),
 }
 
 
-@pytest.mark.parametrize(("sent", "limit", "status"), SLOW.values(), ids=SLOW.keys())
-def test_who_does_not_go_on_is_not_waited_for(sent: bytes, limit: dict[str, Any], status: int | None) -> None:
+@pytest.mark.parametrize(("sent", "limit", "status"), STALLED_REQUESTS.values(), ids=STALLED_REQUESTS.keys())
+def test_a_stalled_client_times_out(sent: bytes, limit: dict[str, Any], status: int | None) -> None:
     """A request that does not arrive in time is answered with 408; a connection without a request is just closed."""
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, **limit)) as port:
+        async with run_http_server(respond_with_counts, replace(LONG_TIMEOUT_LIMITS, **limit)) as port:
             answer = await exchange(port, sent)
         if status is None:
             assert answer == b""
@@ -333,27 +349,31 @@ def test_who_does_not_go_on_is_not_waited_for(sent: bytes, limit: dict[str, Any]
     asyncio.run(script())
 
 
-def test_what_is_awaited_next_has_its_own_time() -> None:
+def test_each_phase_of_a_connection_has_its_own_timeout() -> None:
     """A request may take longer than a connection may be idle."""
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, idle_timeout_seconds=0.02)) as port:
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, idle_timeout_seconds=0.02)
+        ) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"POST")
             await asyncio.sleep(0.1)
-            writer.write(post("").removeprefix(b"POST"))
+            writer.write(make_post_request("").removeprefix(b"POST"))
             assert (await reader.read()).startswith(b"HTTP/1.1 200 ")
             writer.close()
 
     asyncio.run(script())
 
 
-def test_all_connections_together_hold_so_much_and_no_more() -> None:
+def test_all_connections_share_one_memory_limit() -> None:
     """Requests beyond the shared memory limit are rejected; answered and lost ones release their memory."""
-    request = post("Content-Length: 6000\r\n", bytes(6000))
+    request = make_post_request("Content-Length: 6000\r\n", bytes(6000))
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=10_000)) as port:
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=10_000)
+        ) as port:
             for _ in range(3):
                 assert (await exchange(port, request)).endswith(b"\r\n\r\n6000 3")
             _, unfinished = await asyncio.open_connection("127.0.0.1", port)
@@ -369,23 +389,27 @@ def test_all_connections_together_hold_so_much_and_no_more() -> None:
     asyncio.run(script())
 
 
-def test_requests_that_wait_for_their_turn_are_held_too() -> None:
+def test_queued_requests_count_toward_the_memory_limit() -> None:
     """However short they are: a piece of 256 KiB has room for 14,000, which take many times as much memory."""
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=100_000)) as port:
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=100_000)
+        ) as port:
             assert await exchange(port, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 2_000) == b""
-            assert (await exchange(port, post(""))).startswith(b"HTTP/1.1 200 ")
+            assert (await exchange(port, make_post_request(""))).startswith(b"HTTP/1.1 200 ")
 
     asyncio.run(script())
 
 
-def test_an_idle_connection_is_closed_after_its_answer() -> None:
+def test_an_idle_connection_is_closed_after_its_response() -> None:
     """The limit between requests is its own."""
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
-            answer = await exchange(port, post("Content-Length: 0\r\n", close=False))
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, idle_timeout_seconds=0.05)
+        ) as port:
+            answer = await exchange(port, make_post_request("Content-Length: 0\r\n", close=False))
         assert answer.endswith(b"\r\n\r\n0 2")
 
     asyncio.run(script())
@@ -396,14 +420,14 @@ def test_clients_close_idle_connections_before_we_do() -> None:
     assert HttpLimits().idle_timeout_seconds > 90
 
 
-def test_time_that_we_take_is_not_the_clients() -> None:
+def test_processing_time_does_not_count_toward_client_timeouts() -> None:
     """While an answer is awaited no deadline runs; afterwards the connection serves again, and deadlines too."""
     asked: list[tuple[HttpRequest, Responder]] = []
 
     def slow(request: HttpRequest, client: Responder) -> None:
         asked.append((request, client))
         if len(asked) > 1:
-            application(request, client)
+            respond_with_counts(request, client)
 
     async def script() -> None:
         limits = HttpLimits(
@@ -415,12 +439,12 @@ def test_time_that_we_take_is_not_the_clients() -> None:
         )
         async with run_http_server(slow, limits) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(post("Content-Length: 1\r\n", b"a", close=False))
-            asyncio.get_running_loop().call_later(0.2, lambda: application(*asked[0]))
+            writer.write(make_post_request("Content-Length: 1\r\n", b"a", close=False))
+            asyncio.get_running_loop().call_later(0.2, lambda: respond_with_counts(*asked[0]))
             for _ in range(2):
                 assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200 ")
                 assert await reader.readexactly(3) == b"1 2"
-                writer.write(post("Content-Length: 1\r\n", b"a", close=False))
+                writer.write(make_post_request("Content-Length: 1\r\n", b"a", close=False))
             await reader.readuntil(b"\r\n\r\n1 2")
             writer.write(b"POST")
             async with asyncio.timeout(10):
@@ -430,7 +454,7 @@ def test_time_that_we_take_is_not_the_clients() -> None:
     asyncio.run(script())
 
 
-def test_an_answer_that_nobody_reads_does_not_hold_the_connection() -> None:
+def test_an_unread_response_does_not_keep_the_connection_open() -> None:
     """A client that asks for much and reads nothing is cut off when it is idle for too long."""
     size = 16 * 1024 * 1024
 
@@ -448,9 +472,9 @@ def test_an_answer_that_nobody_reads_does_not_hold_the_connection() -> None:
             vars(client)["connection_lost"] = lost
             client.respond(HttpResponse(encode_response_head(200, {}), bytes(size)))
 
-        async with run_http_server(large, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
+        async with run_http_server(large, replace(LONG_TIMEOUT_LIMITS, idle_timeout_seconds=0.05)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1)
-            writer.write(post("", close=False))
+            writer.write(make_post_request("", close=False))
             async with asyncio.timeout(30):
                 await gone.wait()
             received = 0
@@ -463,14 +487,14 @@ def test_an_answer_that_nobody_reads_does_not_hold_the_connection() -> None:
     asyncio.run(script())
 
 
-def test_half_a_request_is_never_handed_over() -> None:
+def test_an_incomplete_request_is_never_dispatched() -> None:
     """If the client disconnects during a request, the application does not see it."""
     received_requests: list[HttpRequest] = []
 
     async def script() -> None:
-        async with run_http_server(lambda request, _: received_requests.append(request), FRAME_WAIT) as port:
+        async with run_http_server(lambda request, _: received_requests.append(request), LONG_TIMEOUT_LIMITS) as port:
             _, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(post("Content-Length: 10\r\n", b"abc", close=False))
+            writer.write(make_post_request("Content-Length: 10\r\n", b"abc", close=False))
             writer.close()
             await writer.wait_closed()
 
@@ -478,26 +502,26 @@ def test_half_a_request_is_never_handed_over() -> None:
     assert not received_requests
 
 
-def test_what_follows_the_last_request_is_not_heard() -> None:
+def test_data_after_the_last_request_is_ignored() -> None:
     """A client that says that it closes has said all; its answer does not suffer by what comes after."""
 
     async def script() -> None:
-        async with run_http_server(application, FRAME_WAIT) as port:
-            for after in (b"nonsense", post("")):
-                answer = await exchange(port, post("") + after)
+        async with run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS) as port:
+            for after in (b"nonsense", make_post_request("")):
+                answer = await exchange(port, make_post_request("") + after)
                 assert (answer.count(b"HTTP/1.1"), answer[-3:]) == (1, b"0 2")
 
     asyncio.run(script())
 
 
-def test_a_client_that_waits_for_leave_to_send_its_body_gets_it_in_its_turn() -> None:
+def test_100_continue_is_sent_after_earlier_responses() -> None:
     """After the answers to earlier requests, and never with HTTP/1.0 (RFC 9110, section 10.1.1)."""
 
     async def script() -> None:
-        asking = post("Content-Length: 2\r\nExpect: 100-continue\r\n", close=False)
-        async with run_http_server(application, FRAME_WAIT) as port:
+        asking = make_post_request("Content-Length: 2\r\nExpect: 100-continue\r\n", close=False)
+        async with run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(post("", close=False) + asking)
+            writer.write(make_post_request("", close=False) + asking)
             received = await reader.readuntil(b"100 Continue\r\n\r\n")
             assert received.startswith(b"HTTP/1.1 200 ")
             writer.write(b"ab")
@@ -509,12 +533,12 @@ def test_a_client_that_waits_for_leave_to_send_its_body_gets_it_in_its_turn() ->
     asyncio.run(script())
 
 
-def test_a_head_is_answered_without_a_body() -> None:
+def test_the_response_to_a_head_request_has_no_body() -> None:
     """HEAD gets the length of what GET would get, and nothing of it (RFC 9110, section 9.3.2)."""
 
     async def script() -> None:
-        async with run_http_server(application, FRAME_WAIT) as port:
-            answer = await exchange(port, post("").replace(b"POST", b"HEAD"))
+        async with run_http_server(respond_with_counts, LONG_TIMEOUT_LIMITS) as port:
+            answer = await exchange(port, make_post_request("").replace(b"POST", b"HEAD"))
         assert answer.startswith(b"HTTP/1.1 200 ")
         assert b"Content-Length: 3\r\n" in answer
         assert answer.endswith(b"\r\n\r\n")
@@ -522,23 +546,23 @@ def test_a_head_is_answered_without_a_body() -> None:
     asyncio.run(script())
 
 
-def test_more_connections_than_may_be_are_told_so() -> None:
+def test_connections_over_the_limit_get_an_error() -> None:
     """One too many is answered with 503, and another can come when one has gone."""
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, max_connections=1)) as port:
+        async with run_http_server(respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_connections=1)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(post("", close=False))
+            writer.write(make_post_request("", close=False))
             await reader.readuntil(b"\r\n\r\n0 1")
-            assert (await exchange(port, post(""))).startswith(b"HTTP/1.1 503 ")
+            assert (await exchange(port, make_post_request(""))).startswith(b"HTTP/1.1 503 ")
             writer.close()
-            while not (await exchange(port, post(""))).startswith(b"HTTP/1.1 200 "):
+            while not (await exchange(port, make_post_request(""))).startswith(b"HTTP/1.1 200 "):
                 pass
 
     asyncio.run(script())
 
 
-def test_a_client_that_asks_on_and_reads_nothing_is_cut_off() -> None:
+def test_a_client_that_keeps_sending_without_reading_is_disconnected() -> None:
     """Its next requests wait until it has read, and not for ever."""
     size = 16 * 1024 * 1024
     asked: list[HttpRequest] = []
@@ -548,9 +572,9 @@ def test_a_client_that_asks_on_and_reads_nothing_is_cut_off() -> None:
         client.respond(HttpResponse(encode_response_head(200, {}), bytes(size)))
 
     async def script() -> None:
-        async with run_http_server(large, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
+        async with run_http_server(large, replace(LONG_TIMEOUT_LIMITS, idle_timeout_seconds=0.05)) as port:
             _, writer = await asyncio.open_connection("127.0.0.1", port, limit=1)
-            writer.write(post("", close=False) * 3 + b"POST")
+            writer.write(make_post_request("", close=False) * 3 + b"POST")
             await asyncio.sleep(0.3)
             writer.close()
 
@@ -558,12 +582,14 @@ def test_a_client_that_asks_on_and_reads_nothing_is_cut_off() -> None:
     assert len(asked) == 1
 
 
-def test_who_never_rests_holds_only_what_is_not_answered() -> None:
+def test_a_busy_connection_holds_memory_only_for_unanswered_requests() -> None:
     """Each answer lets its request go, also if the next one has begun to come."""
-    request = post("Content-Length: 6000\r\n", bytes(6000), close=False)
+    request = make_post_request("Content-Length: 6000\r\n", bytes(6000), close=False)
 
     async def script() -> None:
-        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=10_000)) as port:
+        async with run_http_server(
+            respond_with_counts, replace(LONG_TIMEOUT_LIMITS, max_buffered_bytes=10_000)
+        ) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request[:10])
             for _ in range(5):
@@ -574,17 +600,17 @@ def test_who_never_rests_holds_only_what_is_not_answered() -> None:
     asyncio.run(script())
 
 
-def test_a_connection_that_ended_is_let_go_at_once() -> None:
+def test_a_closed_connection_is_released_at_once() -> None:
     """With all that was sent over it, and without waiting for the garbage collector."""
     connections: list[weakref.ref[Responder]] = []
 
     def remembering(request: HttpRequest, client: Responder) -> None:
         connections.append(weakref.ref(client))
-        application(request, client)
+        respond_with_counts(request, client)
 
     async def script() -> None:
-        async with run_http_server(remembering, FRAME_WAIT) as port:
-            await exchange(port, post(""))
+        async with run_http_server(remembering, LONG_TIMEOUT_LIMITS) as port:
+            await exchange(port, make_post_request(""))
 
     gc.disable()
     try:

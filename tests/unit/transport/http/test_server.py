@@ -21,13 +21,13 @@ def echo_scheme(request: HttpRequest, client: Responder) -> None:
     client.respond(HttpResponse(encode_response_head(200, {}), b"https" if request.secure else b"http"))
 
 
-def _tls(certificate: tuple[Path, Path]) -> ssl.SSLContext:
+def _make_tls_context(certificate: tuple[Path, Path]) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(*certificate)
     return context
 
 
-def test_what_is_in_flight_is_finished_before_the_server_ends() -> None:
+def test_requests_in_flight_finish_before_shutdown() -> None:
     """After ``stop`` it accepts no connection, answers pending requests, and returns."""
     asked: asyncio.Queue[tuple[HttpRequest, Responder]] = asyncio.Queue()
 
@@ -74,7 +74,7 @@ def test_an_ipv6_socket_reports_a_client_as_it_connected(bound: str, client: str
     asyncio.run(script())
 
 
-def test_an_answer_can_end_its_connection() -> None:
+def test_a_response_can_close_its_connection() -> None:
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
         last = HttpResponse(encode_response_head(500, {}), b"", closes_connection=True)
@@ -91,7 +91,7 @@ def test_an_answer_can_end_its_connection() -> None:
     asyncio.run(script())
 
 
-def test_a_body_that_is_on_its_way_is_waited_for_when_the_server_ends() -> None:
+def test_shutdown_waits_for_a_body_in_transit() -> None:
     """The client has begun its request, and cannot know that it should not go on."""
 
     async def script() -> None:
@@ -110,7 +110,7 @@ def test_a_body_that_is_on_its_way_is_waited_for_when_the_server_ends() -> None:
     asyncio.run(script())
 
 
-def test_who_does_not_speak_tls_is_not_waited_for(tmp_path: Path) -> None:
+def test_a_client_without_a_tls_handshake_is_disconnected(tmp_path: Path) -> None:
     """He has as long as others have for the first byte of a request."""
 
     async def script() -> None:
@@ -118,7 +118,7 @@ def test_who_does_not_speak_tls_is_not_waited_for(tmp_path: Path) -> None:
         server = HttpServer(
             echo_scheme,
             HostClock(),
-            _tls(create_localhost_certificate(tmp_path)),
+            _make_tls_context(create_localhost_certificate(tmp_path)),
             HttpLimits(first_byte_timeout_seconds=0.05),
         )
         running = asyncio.create_task(server.serve(listener))
@@ -135,7 +135,7 @@ def test_who_does_not_speak_tls_is_not_waited_for(tmp_path: Path) -> None:
 def test_a_request_over_tls_is_known_as_secure(tmp_path: Path) -> None:
     """The scheme that policies see is that of the connection."""
     certificate = create_localhost_certificate(tmp_path)
-    context = _tls(certificate)
+    context = _make_tls_context(certificate)
 
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))

@@ -5,15 +5,22 @@ from contextlib import nullcontext
 import pytest
 
 from keystead.identifiers import KeyId
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    REGION,
+    START_TIME_MS,
+    SimulatedService,
+    expect_service_error,
+)
 
 ARN = f"arn:aws:kms:{REGION}:{ACCOUNT}:"
-PREFIX = (
+MISSING_PREFIX_MESSAGE = (
     'Alias must start with the prefix "alias/". '
     "Please see https://docs.aws.amazon.com/kms/latest/developerguide/kms-alias.html"
 )
 
-MOVED_ELSEWHERE = (
+KEY_TYPE_MISMATCH_MESSAGE = (
     "Alias must be updated to a key of the same type (symmetric, asymmetric or HMAC) and the same key usage."
 )
 SIGNER = {"key_spec": "ECC_NIST_EDWARDS25519", "key_usage": "SIGN_VERIFY"}
@@ -25,7 +32,7 @@ def service() -> SimulatedService:
     return SimulatedService()
 
 
-def _names(service: SimulatedService, key_id: KeyId) -> list[str]:
+def _list_alias_names(service: SimulatedService, key_id: KeyId) -> list[str]:
     return [entry.alias_name for entry in service.call("ListAliases", key_id=key_id).aliases]
 
 
@@ -35,11 +42,13 @@ def test_an_alias_is_created_moved_and_deleted(service: SimulatedService) -> Non
     assert service.call("CreateAlias", alias_name="alias/app", target_key_id=one) is None
     assert service.call("DescribeKey", key_id="alias/app").key_metadata.key_id == one
     service.clock += 5
-    assert service.call("UpdateAlias", alias_name="alias/app", target_key_id=service.key_metadata(other).arn) is None
+    assert (
+        service.call("UpdateAlias", alias_name="alias/app", target_key_id=service.read_key_metadata(other).arn) is None
+    )
     assert service.call("DescribeKey", key_id="alias/app").key_metadata.key_id == other
-    assert (_names(service, one), _names(service, other)) == ([], ["alias/app"])
+    assert (_list_alias_names(service, one), _list_alias_names(service, other)) == ([], ["alias/app"])
     assert service.call("DeleteAlias", alias_name="alias/app") is None
-    with refused("NotFoundException", f"Alias {ARN}alias/app is not found."):
+    with expect_service_error("NotFoundException", f"Alias {ARN}alias/app is not found."):
         service.call("DescribeKey", key_id="alias/app")
     assert service.call("DescribeKey", key_id=other).key_metadata.key_id == other
 
@@ -61,7 +70,7 @@ def test_an_alias_name_is_unique_per_account(service: SimulatedService) -> None:
     one, other = service.create(), service.create()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=one)
     for target in (one, other):
-        with refused("AlreadyExistsException", f"An alias with the name {ARN}alias/app already exists"):
+        with expect_service_error("AlreadyExistsException", f"An alias with the name {ARN}alias/app already exists"):
             service.call("CreateAlias", alias_name="alias/app", target_key_id=target)
     theirs = service.create(OTHER_ACCOUNT)
     service.call("CreateAlias", OTHER_ACCOUNT, alias_name="alias/app", target_key_id=theirs)
@@ -74,7 +83,7 @@ def test_a_key_cannot_have_an_alias_twice(service: SimulatedService) -> None:
     key_id = service.create()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
     service.aliases.clear()
-    with refused("AlreadyExistsException"):
+    with expect_service_error("AlreadyExistsException"):
         service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
     service.call("CreateAlias", alias_name="alias/other", target_key_id=key_id)
 
@@ -84,26 +93,26 @@ def test_a_key_cannot_have_an_alias_twice(service: SimulatedService) -> None:
 def test_alias_names_need_the_prefix(service: SimulatedService, operation: str, name: str) -> None:
     """The lookup already refuses other names."""
     target = {} if operation == "DeleteAlias" else {"target_key_id": "anything"}
-    with refused("ValidationException", PREFIX):
+    with expect_service_error("ValidationException", MISSING_PREFIX_MESSAGE):
         service.call(operation, ACCOUNT, alias_name=name, **target)
 
 
 def test_new_alias_names_cannot_contain_colons(service: SimulatedService) -> None:
     """The model's pattern allows a colon, but lookups of such an alias would fail."""
     key_id = service.create()
-    with refused("ValidationException", "alias/a:b contains invalid characters for an alias"):
+    with expect_service_error("ValidationException", "alias/a:b contains invalid characters for an alias"):
         service.call("CreateAlias", alias_name="alias/a:b", target_key_id=key_id)
-    with refused("NotFoundException", f"Alias {ARN}alias/a:b is not found."):
+    with expect_service_error("NotFoundException", f"Alias {ARN}alias/a:b is not found."):
         service.call("DeleteAlias", alias_name="alias/a:b")
 
 
 def test_aliases_of_aws_are_reserved(service: SimulatedService) -> None:
     key_id = service.create()
-    with refused("InvalidAliasNameException"):
+    with expect_service_error("InvalidAliasNameException"):
         service.call("CreateAlias", alias_name="alias/aws/s3", target_key_id=key_id)
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         service.call("UpdateAlias", alias_name="alias/aws/s3", target_key_id=key_id)
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         service.call("DeleteAlias", alias_name="alias/aws/s3")
 
 
@@ -114,9 +123,9 @@ def test_a_key_has_at_most_50_aliases(service: SimulatedService) -> None:
         service.call("CreateAlias", alias_name=f"alias/{number}", target_key_id=one)
     service.call("CreateAlias", alias_name="alias/other", target_key_id=other)
     message = "Aliases per key quota for this account in this region is 50, current usage is 50."
-    with refused("LimitExceededException", message):
+    with expect_service_error("LimitExceededException", message):
         service.call("CreateAlias", alias_name="alias/one-more", target_key_id=one)
-    with refused("LimitExceededException", message):
+    with expect_service_error("LimitExceededException", message):
         service.call("UpdateAlias", alias_name="alias/other", target_key_id=one)
     service.call("UpdateAlias", alias_name="alias/7", target_key_id=one)
 
@@ -126,7 +135,7 @@ def test_an_alias_cannot_be_a_target(service: SimulatedService) -> None:
     key_id = service.create()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
     for operation in ("CreateAlias", "UpdateAlias"):
-        with refused("NotFoundException", "Invalid keyId 'alias/app'"):
+        with expect_service_error("NotFoundException", "Invalid keyId 'alias/app'"):
             service.call(operation, alias_name="alias/app", target_key_id="alias/app")
 
 
@@ -147,9 +156,9 @@ def test_an_alias_cannot_move_to_a_key_of_another_type_or_usage(
     for name, target in (("alias/one", one), ("alias/signer", signer)):
         service.call("CreateAlias", alias_name=name, target_key_id=target)
         is_same = target == signer and members["key_usage"] == "SIGN_VERIFY"
-        with nullcontext() if is_same else refused("ValidationException", MOVED_ELSEWHERE):
+        with nullcontext() if is_same else expect_service_error("ValidationException", KEY_TYPE_MISMATCH_MESSAGE):
             service.call("UpdateAlias", alias_name=name, target_key_id=other)
-        assert _names(service, target) == ([] if is_same else [name])
+        assert _list_alias_names(service, target) == ([] if is_same else [name])
 
 
 def test_an_alias_can_leave_a_key_pending_deletion_but_not_move_to_one(service: SimulatedService) -> None:
@@ -158,16 +167,16 @@ def test_an_alias_can_leave_a_key_pending_deletion_but_not_move_to_one(service: 
     service.call("CreateAlias", alias_name="alias/app", target_key_id=dying)
     service.call("ScheduleKeyDeletion", key_id=dying)
     service.call("UpdateAlias", alias_name="alias/app", target_key_id=other)
-    pending = f"{service.key_metadata(dying).arn} is pending deletion."
+    pending = f"{service.read_key_metadata(dying).arn} is pending deletion."
     for operation, name in (("UpdateAlias", "alias/app"), ("CreateAlias", "alias/new")):
-        with refused("KMSInvalidStateException", pending):
+        with expect_service_error("KMSInvalidStateException", pending):
             service.call(operation, alias_name=name, target_key_id=dying)
 
 
 def test_aliases_need_permissions_on_the_alias_and_on_every_key(service: SimulatedService) -> None:
     """CreateAlias and DeleteAlias need them on the alias and its key, UpdateAlias on the alias and both keys."""
     one, other = service.create(), service.create()
-    alias, first, second = f"{ARN}alias/app", service.key_metadata(one).arn, service.key_metadata(other).arn
+    alias, first, second = f"{ARN}alias/app", service.read_key_metadata(one).arn, service.read_key_metadata(other).arn
     service.authorizer.asked.clear()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=one)
     service.call("UpdateAlias", alias_name="alias/app", target_key_id=other)
@@ -188,6 +197,6 @@ def test_list_aliases_refuses_keys_of_other_accounts(service: SimulatedService) 
     """No key policy applies to ListAliases."""
     key_id = service.create()
     service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
-    with refused("AccessDeniedException"):
-        service.call("ListAliases", OTHER_ACCOUNT, key_id=service.key_metadata(key_id).arn)
+    with expect_service_error("AccessDeniedException"):
+        service.call("ListAliases", OTHER_ACCOUNT, key_id=service.read_key_metadata(key_id).arn)
     assert service.call("ListAliases", OTHER_ACCOUNT).aliases == []

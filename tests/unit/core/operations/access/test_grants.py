@@ -22,19 +22,26 @@ from keystead.core.protocols.aws_json.shapes import GrantConstraints
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, KeyId, PrincipalArn, Region, root_arn
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    REGION,
+    START_TIME_MS,
+    SimulatedService,
+    expect_service_error,
+)
 
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/alice"
 BOB = f"arn:aws:iam::{ACCOUNT}:user/bob"
 ROOT = f"arn:aws:iam::{ACCOUNT}:root"
 NO_GRANT = "0" * 64
 NO_KEY = "00000000-0000-8000-8000-000000000000"
-UNKNOWN = (
+NOT_AUTHORIZED_MESSAGE = (
     f"User: {root_arn(OTHER_ACCOUNT)} is not authorized to perform: kms:RetireGrant on this resource because the "
     "resource does not exist in this Region, no resource-based policies allow access, or a resource-based policy "
     "explicitly denies access"
 )
-DRY = "The request would have succeeded, but the DryRun option is set."
+DRY_RUN_MESSAGE = "The request would have succeeded, but the DryRun option is set."
 
 
 @pytest.fixture
@@ -49,11 +56,11 @@ def key_id(service: SimulatedService) -> KeyId:
     return service.create()
 
 
-def _as(service: SimulatedService, who: str, name: str, **members: Any) -> Any:
+def _call_as(service: SimulatedService, who: str, name: str, **members: Any) -> Any:
     """Send a request as a user."""
     service.proofs += 1
-    claims = service.claims(name, AccountId(who.split(":")[4]))
-    return service.answer(
+    claims = service.make_claims(name, AccountId(who.split(":")[4]))
+    return service.call_with_claims(
         name, MODEL[name].input(**members), msgspec.structs.replace(claims, principal=PrincipalArn(who))
     )
 
@@ -66,10 +73,10 @@ def _grant(service: SimulatedService, key_id: str, *operations: str, grantee: st
 
 
 def _encrypt(service: SimulatedService, key_id: str, who: str = ALICE, **members: Any) -> bytes:
-    return bytes(_as(service, who, "Encrypt", key_id=key_id, plaintext=b"x", **members).ciphertext_blob)
+    return bytes(_call_as(service, who, "Encrypt", key_id=key_id, plaintext=b"x", **members).ciphertext_blob)
 
 
-def _ids(service: SimulatedService, key_id: str, **members: Any) -> list[str]:
+def _list_grant_ids(service: SimulatedService, key_id: str, **members: Any) -> list[str]:
     return [entry.grant_id for entry in service.call("ListGrants", key_id=key_id, **members).grants]
 
 
@@ -81,8 +88,8 @@ def test_an_invalid_constraint_is_refused_before_policies_are_evaluated(service:
     key = service.create(policy=json.dumps({"Version": "2012-10-17", "Statement": [allowed, denied]}))
     for most, code in ((8, "AccessDeniedException"), (9, "ValidationException")):
         pairs = {f"n{n}": "v" * 384 for n in range(most)}
-        with refused(code):
-            _grant(service, key, "Encrypt", constraints=_constraints("Equals", **pairs))
+        with expect_service_error(code):
+            _grant(service, key, "Encrypt", constraints=_make_constraints("Equals", **pairs))
 
 
 @pytest.mark.parametrize("end", ["RevokeGrant", "RetireGrant"])
@@ -90,26 +97,26 @@ def test_a_grant_allows_its_operations_to_its_grantee_until_it_is_revoked(
     service: SimulatedService, key_id: KeyId, end: str
 ) -> None:
     """It allows no other operation or principal. The key metadata names no grants afterwards."""
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id)
     grant = _grant(service, key_id, "Encrypt")
     ciphertext = _encrypt(service, key_id)
-    with refused("AccessDeniedException"):
-        _as(service, ALICE, "Decrypt", ciphertext_blob=ciphertext)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
+        _call_as(service, ALICE, "Decrypt", ciphertext_blob=ciphertext)
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id, BOB)
     assert service.call(end, key_id=key_id, grant_id=grant) is None
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id)
-    assert service.key_metadata(key_id).grants == b""
+    assert service.read_key_metadata(key_id).grants == b""
 
 
 def test_a_grant_works_across_accounts_with_an_identity_policy(service: SimulatedService, key_id: KeyId) -> None:
     """The root user of the other account needs no identity policy."""
     _grant(service, key_id, "Encrypt", "DescribeKey", grantee=root_arn(OTHER_ACCOUNT))
-    arn = service.key_metadata(key_id).arn
+    arn = service.read_key_metadata(key_id).arn
     assert service.call("DescribeKey", OTHER_ACCOUNT, key_id=arn).key_metadata.arn == arn
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.call("GenerateDataKey", OTHER_ACCOUNT, key_id=arn, key_spec="AES_256")
 
 
@@ -120,12 +127,12 @@ def test_an_explicit_deny_in_the_key_policy_overrides_a_grant(service: Simulated
     denial = {"Effect": "Deny", "Principal": {"AWS": ALICE}, "Action": "kms:*", "Resource": "*"}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [account, denial]})
     service.call("PutKeyPolicy", key_id=key_id, policy=policy)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id)
-    _as(service, ALICE, "RetireGrant", key_id=key_id, grant_id=grant)
+    _call_as(service, ALICE, "RetireGrant", key_id=key_id, grant_id=grant)
 
 
-CONSTRAINED = [
+CONSTRAINT_CASES = [
     ("Equals", {"a": "1"}, True),
     ("Equals", {"a": "1", "b": "2"}, False),
     ("Equals", {"A": "1"}, False),
@@ -135,23 +142,23 @@ CONSTRAINED = [
 ]
 
 
-def _constraints(kind: str, **pairs: str) -> GrantConstraints:
+def _make_constraints(kind: str, **pairs: str) -> GrantConstraints:
     if kind == "Equals":
         return GrantConstraints(encryption_context_equals=pairs)
     return GrantConstraints(encryption_context_subset=pairs)
 
 
-@pytest.mark.parametrize(("kind", "context", "allowed"), CONSTRAINED)
+@pytest.mark.parametrize(("kind", "context", "allowed"), CONSTRAINT_CASES)
 def test_a_constraint_restricts_the_encryption_context(
     service: SimulatedService, key_id: KeyId, kind: str, context: dict[str, str] | None, *, allowed: bool
 ) -> None:
     """It is case-sensitive and ignores order. Subset allows additional pairs, and DescribeKey needs none."""
-    _grant(service, key_id, "Encrypt", "DescribeKey", constraints=_constraints(kind, a="1"))
-    _as(service, ALICE, "DescribeKey", key_id=key_id)
+    _grant(service, key_id, "Encrypt", "DescribeKey", constraints=_make_constraints(kind, a="1"))
+    _call_as(service, ALICE, "DescribeKey", key_id=key_id)
     if allowed:
         _encrypt(service, key_id, encryption_context=context)
     else:
-        with refused("AccessDeniedException"):
+        with expect_service_error("AccessDeniedException"):
             _encrypt(service, key_id, encryption_context=context)
 
 
@@ -164,49 +171,49 @@ def test_reencrypt_checks_the_constraint_of_each_side(
     sides = {"ReEncryptFrom": "source", "ReEncryptTo": "destination"}
     for name, side in sides.items():
         wrong = "neither" if name == permission else side
-        _grant(service, key_id, name, constraints=_constraints("Subset", side=wrong))
+        _grant(service, key_id, name, constraints=_make_constraints("Subset", side=wrong))
     members = {
         "ciphertext_blob": ciphertext,
         "destination_key_id": key_id,
         "source_encryption_context": {"side": "source"},
         "destination_encryption_context": {"side": "destination"},
     }
-    with refused("AccessDeniedException"):
-        _as(service, ALICE, "ReEncrypt", **members)
-    with refused("AccessDeniedException"):
-        _as(service, ALICE, "ReEncrypt", ciphertext_blob=service.encrypt(key_id), destination_key_id=key_id)
-    _grant(service, key_id, permission, constraints=_constraints("Equals", side=sides[permission]))
-    _as(service, ALICE, "ReEncrypt", **members)
+    with expect_service_error("AccessDeniedException"):
+        _call_as(service, ALICE, "ReEncrypt", **members)
+    with expect_service_error("AccessDeniedException"):
+        _call_as(service, ALICE, "ReEncrypt", ciphertext_blob=service.encrypt(key_id), destination_key_id=key_id)
+    _grant(service, key_id, permission, constraints=_make_constraints("Equals", side=sides[permission]))
+    _call_as(service, ALICE, "ReEncrypt", **members)
 
 
 def test_a_grantee_cannot_grant_more_than_it_has(service: SimulatedService, key_id: KeyId) -> None:
     """Operations and constraint limit the new grant. Revoking the parent grant keeps the child."""
-    constraints = _constraints("Subset", a="1")
+    constraints = _make_constraints("Subset", a="1")
     parent = _grant(service, key_id, "CreateGrant", "Encrypt", constraints=constraints)
     offered = {"key_id": key_id, "grantee_principal": BOB}
     for operations, narrowed in (
         (["Decrypt"], constraints),
         (["Encrypt"], None),
-        (["Encrypt"], _constraints("Subset", b="2")),
+        (["Encrypt"], _make_constraints("Subset", b="2")),
     ):
-        with refused("AccessDeniedException"):
-            _as(service, ALICE, "CreateGrant", operations=operations, constraints=narrowed, **offered)
-    narrower = _constraints("Equals", a="1", b="2")
-    _as(service, ALICE, "CreateGrant", operations=["Encrypt"], constraints=narrower, **offered)
+        with expect_service_error("AccessDeniedException"):
+            _call_as(service, ALICE, "CreateGrant", operations=operations, constraints=narrowed, **offered)
+    narrower = _make_constraints("Equals", a="1", b="2")
+    _call_as(service, ALICE, "CreateGrant", operations=["Encrypt"], constraints=narrower, **offered)
     service.call("RevokeGrant", key_id=key_id, grant_id=parent)
     _encrypt(service, key_id, BOB, encryption_context={"a": "1", "b": "2"})
-    with refused("AccessDeniedException"):
-        _as(service, BOB, "CreateGrant", operations=["Encrypt"], **offered)
+    with expect_service_error("AccessDeniedException"):
+        _call_as(service, BOB, "CreateGrant", operations=["Encrypt"], **offered)
 
 
 def test_a_cached_authorization_does_not_allow_another_grant(service: SimulatedService, key_id: KeyId) -> None:
     """A dry run caches the authorization; a request that differs only in the new grant is still evaluated."""
     _grant(service, key_id, "CreateGrant", "Encrypt")
     offered = {"key_id": key_id, "grantee_principal": BOB}
-    with refused("DryRunOperationException"):
-        _as(service, ALICE, "CreateGrant", operations=["Encrypt"], dry_run=True, **offered)
-    with refused("AccessDeniedException"):
-        _as(service, ALICE, "CreateGrant", operations=["Decrypt"], **offered)
+    with expect_service_error("DryRunOperationException"):
+        _call_as(service, ALICE, "CreateGrant", operations=["Encrypt"], dry_run=True, **offered)
+    with expect_service_error("AccessDeniedException"):
+        _call_as(service, ALICE, "CreateGrant", operations=["Decrypt"], **offered)
 
 
 @pytest.mark.parametrize(
@@ -233,9 +240,9 @@ def test_policies_can_test_the_condition_keys_of_grants(
     denial = {"Effect": "Deny", "Principal": "*", "Action": "kms:CreateGrant", "Resource": "*", "Condition": condition}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [account, denial]})
     service.call("PutKeyPolicy", key_id=key_id, policy=policy)
-    members: dict[str, Any] = {"retiring_principal": BOB, "constraints": _constraints("Subset", a="1")}
+    members: dict[str, Any] = {"retiring_principal": BOB, "constraints": _make_constraints("Subset", a="1")}
     if denied:
-        with refused("AccessDeniedException"):
+        with expect_service_error("AccessDeniedException"):
             _grant(service, key_id, "Decrypt", "Encrypt", **members)
     else:
         _grant(service, key_id, "Decrypt", "Encrypt", **members)
@@ -248,13 +255,13 @@ def test_repeated_requests_with_a_name_create_one_grant(service: SimulatedServic
     again = service.call("CreateGrant", name="app", **(members | {"operations": ["Decrypt", "Encrypt"]}))
     assert first.grant_id == again.grant_id
     assert first.grant_token != again.grant_token
-    assert service.key_metadata(key_id).generation == 2
+    assert service.read_key_metadata(key_id).generation == 2
     others = [
         service.call("CreateGrant", **members),
         service.call("CreateGrant", **members),
         service.call("CreateGrant", name="other", **members),
         service.call("CreateGrant", name="app", **(members | {"operations": ["Encrypt"]})),
-        service.call("CreateGrant", name="app", constraints=_constraints("Subset", a="1"), **members),
+        service.call("CreateGrant", name="app", constraints=_make_constraints("Subset", a="1"), **members),
         service.call("CreateGrant", name="app", retiring_principal=BOB, **members),
     ]
     assert len({first.grant_id, *(one.grant_id for one in others)}) == 7
@@ -272,14 +279,14 @@ def test_list_grants_returns_all_members(service: SimulatedService, key_id: KeyI
         "Encrypt",
         name="app",
         retiring_principal=BOB,
-        constraints=_constraints("Equals", b="2", a="1"),
+        constraints=_make_constraints("Equals", b="2", a="1"),
     )
     (entry,) = service.call("ListGrants", key_id=key_id).grants
-    assert entry.key_id == service.key_metadata(key_id).arn
+    assert entry.key_id == service.read_key_metadata(key_id).arn
     assert (entry.name, entry.creation_date, entry.issuing_account) == ("app", START_TIME_MS / 1000, ROOT)
     assert (entry.grantee_principal, entry.retiring_principal) == (ALICE, BOB)
     assert entry.operations == ["Decrypt", "Encrypt"]
-    assert entry.constraints == _constraints("Equals", a="1", b="2")
+    assert entry.constraints == _make_constraints("Equals", a="1", b="2")
     _grant(service, key_id, "Encrypt", grantee=BOB, constraints=GrantConstraints())
     (plain,) = service.call("ListGrants", key_id=key_id, grantee_principal=BOB).grants
     assert (plain.name, plain.retiring_principal, plain.constraints) == ("", None, None)
@@ -295,15 +302,15 @@ def test_grants_are_listed_in_pages_and_found_by_id_and_grantee(service: Simulat
     rest = service.call("ListGrants", key_id=key_id, marker=first.next_marker)
     assert [entry.grant_id for entry in (*first.grants, *rest.grants)] == made
     assert (rest.truncated, rest.next_marker) == (False, None)
-    assert _ids(service, key_id, grant_id=made[1]) == [made[1]]
-    assert _ids(service, key_id, grant_id=NO_GRANT) == []
-    assert _ids(service, key_id, grantee_service_principal="s3.amazonaws.com") == []
-    with refused("InvalidGrantIdException"):
+    assert _list_grant_ids(service, key_id, grant_id=made[1]) == [made[1]]
+    assert _list_grant_ids(service, key_id, grant_id=NO_GRANT) == []
+    assert _list_grant_ids(service, key_id, grantee_service_principal="s3.amazonaws.com") == []
+    with expect_service_error("InvalidGrantIdException"):
         service.call("ListGrants", key_id=key_id, grant_id="short")
-    with refused("InvalidMarkerException"):
+    with expect_service_error("InvalidMarkerException"):
         service.call("ListGrants", key_id=key_id, marker="x")
     for wrong in ({"limit": 101}, {"grantee_principal": ALICE, "grantee_service_principal": "s3.amazonaws.com"}):
-        with refused("ValidationException"):
+        with expect_service_error("ValidationException"):
             service.call("ListGrants", key_id=key_id, **wrong)
 
 
@@ -312,12 +319,12 @@ def test_reading_grants_is_throttled(key_id: KeyId, service: SimulatedService) -
     grant = _grant(service, key_id, "Encrypt")
     service.policies, service.authorizer.step_budget = None, 0
     for name in ("ListGrants", "RetireGrant"):
-        with refused("ThrottlingException"):
+        with expect_service_error("ThrottlingException"):
             service.call(name, key_id=key_id, grant_id=grant)
     service.call("RevokeGrant", key_id=key_id, grant_id=grant)
 
 
-RETIRING = [
+RETIREMENT_CASES = [
     (ROOT, True),
     (BOB, True),
     (ALICE, False),
@@ -326,7 +333,7 @@ RETIRING = [
 ]
 
 
-@pytest.mark.parametrize(("who", "may"), RETIRING)
+@pytest.mark.parametrize(("who", "may"), RETIREMENT_CASES)
 @pytest.mark.parametrize("by_token", [True, False])
 def test_retiring_principal_and_issuing_account_can_retire_a_grant(
     service: SimulatedService, key_id: KeyId, who: str, *, may: bool, by_token: bool
@@ -335,17 +342,17 @@ def test_retiring_principal_and_issuing_account_can_retire_a_grant(
     made = service.call(
         "CreateGrant", key_id=key_id, grantee_principal=ALICE, operations=["Encrypt"], retiring_principal=BOB
     )
-    by_id = {"key_id": service.key_metadata(key_id).arn, "grant_id": made.grant_id}
+    by_id = {"key_id": service.read_key_metadata(key_id).arn, "grant_id": made.grant_id}
     named = {"grant_token": made.grant_token} if by_token else by_id
     if may:
-        with refused("DryRunOperationException", DRY):
-            _as(service, who, "RetireGrant", dry_run=True, **named)
-        _as(service, who, "RetireGrant", **named)
-        with refused("NotFoundException"):
-            _as(service, who, "RetireGrant", **named)
+        with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
+            _call_as(service, who, "RetireGrant", dry_run=True, **named)
+        _call_as(service, who, "RetireGrant", **named)
+        with expect_service_error("NotFoundException"):
+            _call_as(service, who, "RetireGrant", **named)
     else:
-        with refused("AccessDeniedException"):
-            _as(service, who, "RetireGrant", **named)
+        with expect_service_error("AccessDeniedException"):
+            _call_as(service, who, "RetireGrant", **named)
 
 
 @pytest.mark.parametrize(("effect", "may"), [("Allow", True), ("Deny", False)])
@@ -359,35 +366,35 @@ def test_an_identity_policy_can_allow_or_deny_retirement(
         "AIDAALICE", "", (json.dumps({"Version": "2012-10-17", "Statement": statement}),), "", ()
     )
     claims = msgspec.structs.replace(
-        service.claims("RetireGrant"), principal=PrincipalArn(ALICE), attached=attached, id=b"retiring a grant"
+        service.make_claims("RetireGrant"), principal=PrincipalArn(ALICE), attached=attached, id=b"retiring a grant"
     )
     request = MODEL["RetireGrant"].input(key_id=key_id, grant_id=grant)
     if may:
-        service.answer("RetireGrant", request, claims)
-        assert _ids(service, key_id) == []
+        service.call_with_claims("RetireGrant", request, claims)
+        assert _list_grant_ids(service, key_id) == []
         return
-    with refused("AccessDeniedException"):
-        service.answer("RetireGrant", request, claims)
+    with expect_service_error("AccessDeniedException"):
+        service.call_with_claims("RetireGrant", request, claims)
 
 
 def test_a_grantee_can_retire_a_grant_with_retire_grant(service: SimulatedService, key_id: KeyId) -> None:
     """RetireGrant is among the grant's operations."""
     grant = _grant(service, key_id, "RetireGrant")
-    _as(service, ALICE, "RetireGrant", key_id=key_id, grant_id=grant)
-    assert _ids(service, key_id) == []
+    _call_as(service, ALICE, "RetireGrant", key_id=key_id, grant_id=grant)
+    assert _list_grant_ids(service, key_id) == []
 
 
 def test_retire_grant_does_not_reveal_keys_of_other_accounts(service: SimulatedService, key_id: KeyId) -> None:
     """An unknown grant results in the same error whether or not the key exists."""
-    stranger, arn = root_arn(OTHER_ACCOUNT), service.key_metadata(key_id).arn
+    stranger, arn = root_arn(OTHER_ACCOUNT), service.read_key_metadata(key_id).arn
     gone = GrantToken(ACCOUNT, REGION, key_id, NO_GRANT, NO_GRANT).encode()
     for named in ({"key_id": arn}, {"key_id": arn.replace(key_id, NO_KEY)}):
-        with refused("AccessDeniedException", UNKNOWN):
-            _as(service, stranger, "RetireGrant", grant_id=NO_GRANT, **named)
-        with refused("InvalidGrantIdException"):
-            _as(service, stranger, "RetireGrant", grant_id="x", **named)
-    with refused("AccessDeniedException", UNKNOWN):
-        _as(service, stranger, "RetireGrant", grant_token=gone)
+        with expect_service_error("AccessDeniedException", NOT_AUTHORIZED_MESSAGE):
+            _call_as(service, stranger, "RetireGrant", grant_id=NO_GRANT, **named)
+        with expect_service_error("InvalidGrantIdException"):
+            _call_as(service, stranger, "RetireGrant", grant_id="x", **named)
+    with expect_service_error("AccessDeniedException", NOT_AUTHORIZED_MESSAGE):
+        _call_as(service, stranger, "RetireGrant", grant_token=gone)
 
 
 def test_retire_grant_needs_either_token_or_ids(service: SimulatedService, key_id: KeyId) -> None:
@@ -400,31 +407,31 @@ def test_retire_grant_needs_either_token_or_ids(service: SimulatedService, key_i
         {"grant_token": token, "key_id": key_id, "grant_id": NO_GRANT},
         {"grant_token": token, "key_id": key_id},
     ):
-        with refused("ValidationException", "Specify either GrantToken, or KeyId and GrantId."):
+        with expect_service_error("ValidationException", "Specify either GrantToken, or KeyId and GrantId."):
             service.call("RetireGrant", **members)
     elsewhere = msgspec.structs.replace(decode_grant_token(token), region=Region("eu-west-1")).encode()
     for text in (elsewhere, "x"):
-        with refused("InvalidGrantTokenException"):
+        with expect_service_error("InvalidGrantTokenException"):
             service.call("RetireGrant", grant_token=text)
 
 
 def test_a_dry_run_changes_nothing(service: SimulatedService, key_id: KeyId) -> None:
     """CreateGrant and RevokeGrant report whether they would have succeeded."""
     grant = _grant(service, key_id, "Encrypt")
-    with refused("DryRunOperationException", DRY):
+    with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
         _grant(service, key_id, "Decrypt", dry_run=True)
-    with refused("DryRunOperationException", DRY):
+    with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
         service.call("RevokeGrant", key_id=key_id, grant_id=grant, dry_run=True)
-    with refused("NotFoundException", f"Grant ID {NO_GRANT} not found"):
+    with expect_service_error("NotFoundException", f"Grant ID {NO_GRANT} not found"):
         service.call("RevokeGrant", key_id=key_id, grant_id=NO_GRANT, dry_run=True)
-    assert _ids(service, key_id) == [grant]
+    assert _list_grant_ids(service, key_id) == [grant]
 
 
 def test_principals_of_a_grant_must_exist(service: SimulatedService, key_id: KeyId) -> None:
     """This applies to the grantee and the retiring principal, and in dry runs."""
     service.missing = {ALICE}
     for members in ({}, {"grantee": BOB, "retiring_principal": ALICE}, {"dry_run": True}):
-        with refused("InvalidArnException", f"ARN does not refer to a valid principal: {ALICE}"):
+        with expect_service_error("InvalidArnException", f"ARN does not refer to a valid principal: {ALICE}"):
             _grant(service, key_id, "Encrypt", **members)
     _grant(service, key_id, "Encrypt", grantee=BOB, retiring_principal=ROOT)
 
@@ -435,7 +442,7 @@ def test_grants_accept_principals_only_as_arns(service: SimulatedService, key_id
     service.unique_ids = {ALICE: "AIDAEXAMPLEEXAMPLE1"}
     for name in (ACCOUNT, "AIDAEXAMPLEEXAMPLE1"):
         members = {"grantee_principal": BOB, member: name}
-        with refused("InvalidArnException", f"ARN does not refer to a valid principal: {name}"):
+        with expect_service_error("InvalidArnException", f"ARN does not refer to a valid principal: {name}"):
             service.call("CreateGrant", key_id=key_id, operations=["Encrypt"], **members)
 
 
@@ -445,10 +452,10 @@ def test_a_grant_stays_with_its_principal_when_the_arn_is_reused(service: Simula
     grant = _grant(service, key_id, "Encrypt", retiring_principal=ALICE)
     (listed,) = service.call("ListGrants", key_id=key_id).grants
     assert (listed.grantee_principal, listed.retiring_principal) == ("AIDAEXAMPLEEXAMPLE1",) * 2
-    assert _ids(service, key_id, grantee_principal=ALICE) == [grant]
+    assert _list_grant_ids(service, key_id, grantee_principal=ALICE) == [grant]
     service.unique_ids = {ALICE: "AIDAEXAMPLEEXAMPLE2"}
-    assert _ids(service, key_id, grantee_principal=ALICE) == []
-    with refused("AccessDeniedException"):
+    assert _list_grant_ids(service, key_id, grantee_principal=ALICE) == []
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id)
 
 
@@ -465,7 +472,7 @@ def test_grants_are_shown_with_arns() -> None:
 
 
 PAIRS = {f"k{number}": "" for number in range(9)}
-UNACCEPTABLE: list[tuple[str, dict[str, Any]]] = [
+INVALID_GRANT_CASES: list[tuple[str, dict[str, Any]]] = [
     ("InvalidArnException", {"grantee_principal": "alice"}),
     ("InvalidArnException", {"grantee_principal": ALICE, "retiring_principal": "arn:aws:iam::1:user/x"}),
     ("ValidationException", {}),
@@ -474,9 +481,9 @@ UNACCEPTABLE: list[tuple[str, dict[str, Any]]] = [
     ("ValidationException", {"grantee_principal": ALICE, "operations": []}),
     ("ValidationException", {"grantee_principal": ALICE, "operations": ["Sign"]}),
     ("ValidationException", {"grantee_principal": ALICE, "operations": ["GetPublicKey"]}),
-    ("ValidationException", {"grantee_principal": ALICE, "constraints": _constraints("Subset", **PAIRS)}),
-    ("ValidationException", {"grantee_principal": ALICE, "constraints": _constraints("Subset")}),
-    ("ValidationException", {"grantee_principal": ALICE, "constraints": _constraints("Equals", k="v" * 385)}),
+    ("ValidationException", {"grantee_principal": ALICE, "constraints": _make_constraints("Subset", **PAIRS)}),
+    ("ValidationException", {"grantee_principal": ALICE, "constraints": _make_constraints("Subset")}),
+    ("ValidationException", {"grantee_principal": ALICE, "constraints": _make_constraints("Equals", k="v" * 385)}),
     (
         "ValidationException",
         {
@@ -492,29 +499,29 @@ UNACCEPTABLE: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.parametrize(("code", "members"), UNACCEPTABLE)
+@pytest.mark.parametrize(("code", "members"), INVALID_GRANT_CASES)
 def test_invalid_grants_are_refused(
     service: SimulatedService, key_id: KeyId, code: str, members: dict[str, Any]
 ) -> None:
     """Invalid principals, operations that the key does not support, and constraints over the limits."""
-    with refused(code):
+    with expect_service_error(code):
         service.call("CreateGrant", **({"key_id": key_id, "operations": ["Encrypt"]} | members))
-    assert service.key_metadata(key_id).generation == 1
+    assert service.read_key_metadata(key_id).generation == 1
 
 
 def test_grantable_operations_depend_on_key_usage(service: SimulatedService, key_id: KeyId) -> None:
     """Only grants on symmetric encryption keys can have constraints."""
     record = service.records[key_id]
-    metadata = msgspec.structs.replace(service.key_metadata(key_id), spec="ECC_NIST_P256", usage="SIGN_VERIFY")
+    metadata = msgspec.structs.replace(service.read_key_metadata(key_id), spec="ECC_NIST_P256", usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
         service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         _grant(service, key_id, "Encrypt")
-    with refused("ValidationException"):
-        _grant(service, key_id, "Sign", constraints=_constraints("Subset", a="1"))
+    with expect_service_error("ValidationException"):
+        _grant(service, key_id, "Sign", constraints=_make_constraints("Subset", a="1"))
     _grant(service, key_id, "Sign", "GetPublicKey", "DescribeKey")
-    _as(service, ALICE, "DescribeKey", key_id=key_id)
+    _call_as(service, ALICE, "DescribeKey", key_id=key_id)
 
 
 def test_the_grants_of_a_key_have_a_limit(
@@ -524,17 +531,17 @@ def test_the_grants_of_a_key_have_a_limit(
     _grant(service, key_id, "Encrypt")
     monkeypatch.setattr(grants, "MAX_GRANTS_BYTES", 2 * len(service.records[key_id].attachments[GRANTS_ATTACHMENT]) - 3)
     for dry_run in (False, True):
-        with refused("LimitExceededException"):
+        with expect_service_error("LimitExceededException"):
             _grant(service, key_id, "Encrypt", dry_run=dry_run)
 
 
 def test_malformed_grant_tokens_are_refused(service: SimulatedService, key_id: KeyId) -> None:
     """This applies to all operations. Valid tokens give no permissions by themselves."""
-    with refused("InvalidGrantTokenException"):
+    with expect_service_error("InvalidGrantTokenException"):
         service.encrypt(key_id, grant_tokens=["no token"])
     token = GrantToken(ACCOUNT, REGION, key_id, NO_GRANT, NO_GRANT).encode()
     service.encrypt(key_id, grant_tokens=[token])
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         _encrypt(service, key_id, grant_tokens=[token])
 
 
@@ -542,14 +549,14 @@ def test_malformed_grant_tokens_are_refused(service: SimulatedService, key_id: K
 def test_only_encoded_grant_tokens_decode(octets: bytes, text: str) -> None:
     """All other text raises the same error."""
     for candidate in (text, b64encode(octets).decode(), b64encode(b"1/" + octets).decode()):
-        with refused("InvalidGrantTokenException"):
+        with expect_service_error("InvalidGrantTokenException"):
             decode_grant_token(candidate)
     written = GrantToken(ACCOUNT, REGION, KeyId("1234abcd-12ab-34cd-56ef-1234567890ab"), NO_GRANT, NO_GRANT).encode()
     assert decode_grant_token(written).encode() == written
     for place in range(len(b64decode(written))):
         key_change = bytearray(b64decode(written))
         key_change[place] ^= 0x80
-        with refused("InvalidGrantTokenException"):
+        with expect_service_error("InvalidGrantTokenException"):
             decode_grant_token(b64encode(key_change).decode())
 
 
@@ -561,7 +568,7 @@ def test_each_part_of_a_grant_token_is_validated(place: int) -> None:
     assert decode_grant_token(written).encode() == written
     parts[place] = "2"
     for wrong in (b64encode("/".join(parts).encode()).decode(), written.replace("A=", "B=")):
-        with refused("InvalidGrantTokenException"):
+        with expect_service_error("InvalidGrantTokenException"):
             decode_grant_token(wrong)
 
 

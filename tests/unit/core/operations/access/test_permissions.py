@@ -14,8 +14,13 @@ from keystead.identifiers import PrincipalArn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService
 
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/alice"
-CHECK = "Keystead.CheckPermissions"
-ASKED = {"kms:DisableKey": True, "kms:EnableKey": False, "kms:DescribeKey": True, "keystead:ShredKey": False}
+CHECK_PERMISSIONS_OPERATION = "Keystead.CheckPermissions"
+EXPECTED_PERMISSIONS = {
+    "kms:DisableKey": True,
+    "kms:EnableKey": False,
+    "kms:DescribeKey": True,
+    "keystead:ShredKey": False,
+}
 
 
 @pytest.fixture
@@ -24,15 +29,15 @@ def service():
 
 
 @pytest.fixture
-def ask(service):
+def alice_client(service):
     """Return a function that sends a request as alice, who may disable keys and enable none."""
     allowed = {"Effect": "Allow", "Action": ["kms:D*", "kms:EnableKey"], "Resource": "*"}
     attached = IdentityPolicyClaims("AIDAALICE", "", (json.dumps({"Statement": allowed}),), "", ())
 
     def send(name, **members):
         service.proofs += 1
-        claims = msgspec.structs.replace(service.claims(name), principal=PrincipalArn(ALICE), attached=attached)
-        return service.answer(name, MODEL[name].input(**members), claims)
+        claims = msgspec.structs.replace(service.make_claims(name), principal=PrincipalArn(ALICE), attached=attached)
+        return service.call_with_claims(name, MODEL[name].input(**members), claims)
 
     return send
 
@@ -45,21 +50,21 @@ def key_id(service):
     return service.create(policy=json.dumps({"Statement": [account, denied]}))
 
 
-def test_the_answer_is_that_of_the_operations(service, ask, key_id):
+def test_reported_permissions_match_the_operations(service, alice_client, key_id):
     """With the same reason, and nothing is done."""
-    answer = ask(CHECK, key_id=key_id, actions=list(ASKED))
-    assert answer.key_id == service.key_metadata(key_id).arn
-    assert {one.action: one.is_allowed for one in answer.permissions} == ASKED
-    assert service.key_metadata(key_id).state == "Enabled"
+    answer = alice_client(CHECK_PERMISSIONS_OPERATION, key_id=key_id, actions=list(EXPECTED_PERMISSIONS))
+    assert answer.key_id == service.read_key_metadata(key_id).arn
+    assert {one.action: one.is_allowed for one in answer.permissions} == EXPECTED_PERMISSIONS
+    assert service.read_key_metadata(key_id).state == "Enabled"
     for decision in answer.permissions:
         name = decision.action.replace("keystead:", "Keystead.").removeprefix("kms:")
         with nullcontext() if decision.is_allowed else pytest.raises(ServiceError) as refusal:
-            ask(name, key_id=key_id)
+            alice_client(name, key_id=key_id)
         assert decision.reason == (refusal and refusal.value.message)
 
 
-def test_nobody_asks_about_keys_of_other_accounts(service, ask):
+def test_permissions_on_keys_of_other_accounts_cannot_be_checked(service, alice_client):
     """They look as if they did not exist."""
-    theirs = service.key_metadata(service.create(OTHER_ACCOUNT)).arn
+    theirs = service.read_key_metadata(service.create(OTHER_ACCOUNT)).arn
     with pytest.raises(ServiceError, match="does not exist in this Region"):
-        ask(CHECK, key_id=theirs, actions=["kms:Decrypt"])
+        alice_client(CHECK_PERMISSIONS_OPERATION, key_id=theirs, actions=["kms:Decrypt"])

@@ -11,7 +11,7 @@ from keystead.core.operations.listing import KEYS_PER_RETIRABLE_GRANTS_PAGE
 from keystead.core.operations.paging import encode_marker
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, Region
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, expect_service_error
 
 BOB = f"arn:aws:iam::{ACCOUNT}:user/bob"
 ROOT = f"arn:aws:iam::{ACCOUNT}:root"
@@ -40,7 +40,7 @@ def grant(
     return str(answer.grant_id)
 
 
-def listed(service: SimulatedService, **members: Any) -> list[tuple[str, str]]:
+def list_all_pages(service: SimulatedService, **members: Any) -> list[tuple[str, str]]:
     """Return key and grant id of all entries of all pages, in order."""
     asked = {"retiring_principal": BOB} | members
     answers = [service.call("ListRetirableGrants", **asked)]
@@ -59,31 +59,31 @@ def test_only_grants_of_the_principal_are_listed(service: SimulatedService) -> N
     grant(service, mine, None)
     grant(service, mine, ROOT)
     grant(service, mine, CAROL)
-    assert listed(service) == [(service.key_metadata(key).arn, one) for key, one in sorted(wanted)]
+    assert list_all_pages(service) == [(service.read_key_metadata(key).arn, one) for key, one in sorted(wanted)]
     entries = {one.grant_id: one for one in service.call("ListGrants", key_id=mine).grants}
     for one in service.call("ListRetirableGrants", retiring_principal=BOB).grants:
         assert one.retiring_principal == BOB
         assert entries.get(one.grant_id, one) == one
 
 
-def test_ended_grants_are_not_listed(service: SimulatedService) -> None:
+def test_revoked_and_retired_grants_are_not_listed(service: SimulatedService) -> None:
     """Revoked and retired grants, and those of deleted keys. Grants on a key pending deletion are listed."""
     key_id = service.create()
     kept, revoked, retired = (grant(service, key_id) for _ in range(3))
     service.call("RevokeGrant", key_id=key_id, grant_id=revoked)
-    service.call("RetireGrant", key_id=service.key_metadata(key_id).arn, grant_id=retired)
+    service.call("RetireGrant", key_id=service.read_key_metadata(key_id).arn, grant_id=retired)
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
-    assert [one for _, one in listed(service)] == [kept]
+    assert [one for _, one in list_all_pages(service)] == [kept]
     service.clock += 7 * 86_400_000
-    assert listed(service) == []
+    assert list_all_pages(service) == []
 
 
 def test_an_account_must_be_given_as_the_arn_of_its_root_user(service: SimulatedService) -> None:
     """For identity policies the account number would be a different resource."""
     wanted = grant(service, service.create(), ROOT)
-    assert [one for _, one in listed(service, retiring_principal=ROOT)] == [wanted]
-    with refused("InvalidArnException"):
-        listed(service, retiring_principal=ACCOUNT)
+    assert [one for _, one in list_all_pages(service, retiring_principal=ROOT)] == [wanted]
+    with expect_service_error("InvalidArnException"):
+        list_all_pages(service, retiring_principal=ACCOUNT)
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 50, 100])
@@ -91,9 +91,11 @@ def test_pages_contain_every_grant_once(service: SimulatedService, limit: int) -
     """For all page sizes, including pages that end within a key or at the maximum number of keys."""
     keys = sorted(service.create() for _ in range(2 * KEYS_PER_RETIRABLE_GRANTS_PAGE + 3))
     wanted = [
-        (service.key_metadata(key).arn, one) for key in keys for one in sorted(grant(service, key) for _ in range(2))
+        (service.read_key_metadata(key).arn, one)
+        for key in keys
+        for one in sorted(grant(service, key) for _ in range(2))
     ]
-    assert listed(service, limit=limit) == wanted
+    assert list_all_pages(service, limit=limit) == wanted
 
 
 def test_a_full_page_without_further_grants_is_the_last(service: SimulatedService) -> None:
@@ -113,7 +115,7 @@ def test_a_page_ends_when_the_account_is_throttled(service: SimulatedService) ->
     service.authorizer.step_budget = taken * 3 // 4
     first = service.call("ListRetirableGrants", retiring_principal=BOB)
     assert [one.grant_id for one in first.grants] == wanted[:3]
-    with refused("ThrottlingException"):
+    with expect_service_error("ThrottlingException"):
         service.call("ListRetirableGrants", retiring_principal=BOB, marker=first.next_marker)
     service.authorizer.step_budget = taken
     rest = service.call("ListRetirableGrants", retiring_principal=BOB, marker=first.next_marker)
@@ -129,19 +131,19 @@ def test_an_empty_page_can_have_a_marker(service: SimulatedService) -> None:
     service.clock += 7 * 86_400_000
     first = service.call("ListRetirableGrants", retiring_principal=BOB)
     assert (first.grants, first.truncated) == ([], True)
-    assert [one for _, one in listed(service)] == [last]
+    assert [one for _, one in list_all_pages(service)] == [last]
 
 
-def test_identity_policies_allow_it_on_the_principal(service: SimulatedService) -> None:
+def test_identity_policies_allow_listing_with_the_principal_as_resource(service: SimulatedService) -> None:
     """Key policies do not apply."""
     grant(service, service.create())
     service.authorizer.asked.clear()
-    listed(service)
+    list_all_pages(service)
     assert service.authorizer.permissions == [("kms:ListRetirableGrants", BOB)]
     assert service.authorizer.asked[0].key is None
     service.authorizer.denied.add("kms:ListRetirableGrants")
-    with refused("AccessDeniedException"):
-        listed(service)
+    with expect_service_error("AccessDeniedException"):
+        list_all_pages(service)
 
 
 @pytest.mark.parametrize("principal", [CAROL, f"arn:aws:iam::{OTHER_ACCOUNT}:root"])
@@ -149,12 +151,12 @@ def test_a_principal_of_another_account_is_refused(service: SimulatedService, pr
     """Even if it may retire grants on the caller's keys."""
     grant(service, service.create(), principal)
     message = f"User: {ROOT} is not authorized to perform: kms:ListRetirableGrants on resource: {principal}"
-    with refused("AccessDeniedException", message):
-        listed(service, retiring_principal=principal)
+    with expect_service_error("AccessDeniedException", message):
+        list_all_pages(service, retiring_principal=principal)
 
 
 SERVICE = "logs.amazonaws.com"
-REFUSED: dict[str, tuple[dict[str, Any], str]] = {
+INVALID_REQUEST_CASES: dict[str, tuple[dict[str, Any], str]] = {
     "neither": ({"retiring_principal": None}, "ValidationException"),
     "both": ({"retiring_service_principal": SERVICE}, "ValidationException"),
     "a service": ({"retiring_principal": None, "retiring_service_principal": SERVICE}, "ValidationException"),
@@ -167,10 +169,10 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("members", "code"), REFUSED.values(), ids=REFUSED)
+@pytest.mark.parametrize(("members", "code"), INVALID_REQUEST_CASES.values(), ids=INVALID_REQUEST_CASES)
 def test_invalid_requests_are_refused(service: SimulatedService, members: dict[str, Any], code: str) -> None:
     """The lookup already refuses them."""
-    with refused(code):
+    with expect_service_error(code):
         service.call("ListRetirableGrants", **{"retiring_principal": BOB} | members)
 
 
@@ -178,7 +180,7 @@ def test_markers_contain_a_key_and_optionally_a_grant(service: SimulatedService)
     """Other positions are refused."""
     key_id = service.create()
     for end in ("", "0", "/0", f"/{'G' * 64}", f"/{'0' * 64}/"):
-        with refused("InvalidMarkerException"):
+        with expect_service_error("InvalidMarkerException"):
             service.call(
                 "ListRetirableGrants",
                 retiring_principal=BOB,
@@ -189,7 +191,7 @@ def test_markers_contain_a_key_and_optionally_a_grant(service: SimulatedService)
 def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
     """Records without grants are skipped. Grants that do not match the metadata, and wrong orders, are refused."""
     one, two = sorted(service.create() for _ in range(2))
-    wanted = [(service.key_metadata(key).arn, grant(service, key)) for key in (one, two)]
+    wanted = [(service.read_key_metadata(key).arn, grant(service, key)) for key in (one, two)]
     other, crowd = (
         service.create(),
         [service.records[key] for key in sorted(service.create() for _ in range(KEYS_PER_RETIRABLE_GRANTS_PAGE + 2))],
@@ -200,10 +202,10 @@ def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
         KeyRecord(record.head, {}, {GRANTS_ATTACHMENT: record.attachments[GRANTS_ATTACHMENT]}) for record in honest
     ]
     service.tamper = lambda _: tuple(heads[:1])
-    assert listed(service) == wanted[:1]
+    assert list_all_pages(service) == wanted[:1]
     bare = service.records[other]
     service.tamper = lambda _: (KeyRecord(bare.head, {}, {GRANTS_ATTACHMENT: bare.attachments[GRANTS_ATTACHMENT]}),)
-    assert listed(service) == []
+    assert list_all_pages(service) == []
     lies: list[tuple[KeyRecord, ...]] = [
         (KeyRecord(heads[0].head, {}, heads[1].attachments),),
         (KeyRecord(heads[0].head, {}, {}),),
@@ -217,7 +219,7 @@ def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
             service.call("ListRetirableGrants", retiring_principal=BOB)
 
 
-def test_a_page_is_of_one_region_and_begins_at_its_marker(service: SimulatedService) -> None:
+def test_a_page_covers_one_region_and_begins_at_its_marker(service: SimulatedService) -> None:
     """Other records are refused."""
     one, two = sorted(service.create() for _ in range(2))
     for key in (one, two):
@@ -225,11 +227,11 @@ def test_a_page_is_of_one_region_and_begins_at_its_marker(service: SimulatedServ
     first = service.call("ListRetirableGrants", retiring_principal=BOB, limit=1)
     record = service.records[two]
     foreign = service.vault.seal_metadata(
-        encode_metadata(msgspec.structs.replace(service.key_metadata(two), region=Region("us-west-2")))
+        encode_metadata(msgspec.structs.replace(service.read_key_metadata(two), region=Region("us-west-2")))
     ).head
     service.tamper = lambda _: (KeyRecord(foreign, {}, {GRANTS_ATTACHMENT: record.attachments[GRANTS_ATTACHMENT]}),)
     with pytest.raises(RecordError):
-        listed(service)
+        list_all_pages(service)
     early = service.records[one]
     marker = encode_marker("ListRetirableGrants", f"{two}/")
     service.tamper = lambda _: (KeyRecord(early.head, {}, {GRANTS_ATTACHMENT: early.attachments[GRANTS_ATTACHMENT]}),)

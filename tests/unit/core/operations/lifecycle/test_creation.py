@@ -12,7 +12,14 @@ from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.aws_json.shapes import CreateKeyRequest, Tag
 from keystead.errors import DuplicateError
 from keystead.identifiers import is_key_id
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    REGION,
+    START_TIME_MS,
+    SimulatedService,
+    expect_service_error,
+)
 
 MEMBERS = (
     "aws_account_id",
@@ -31,12 +38,12 @@ MEMBERS = (
     "multi_region",
     "current_key_material_id",
 )
-TWO_SPECS = (
+CONFLICTING_SPECS_MESSAGE = (
     "You cannot specify KeySpec and CustomerMasterKeySpec in the same request. CustomerMasterKeySpec is deprecated."
 )
-NO_USAGE = "You must specify a KeyUsage value for all KMS keys except for symmetric encryption keys."
-REFUSED = {
-    "a spec without its usage": ({"key_spec": "RSA_2048"}, "ValidationException", NO_USAGE),
+MISSING_USAGE_MESSAGE = "You must specify a KeyUsage value for all KMS keys except for symmetric encryption keys."
+UNSUPPORTED_KEY_CASES = {
+    "a spec without its usage": ({"key_spec": "RSA_2048"}, "ValidationException", MISSING_USAGE_MESSAGE),
     "a usage that no symmetric key has": (
         {"key_usage": "SIGN_VERIFY"},
         "ValidationException",
@@ -60,7 +67,7 @@ REFUSED = {
     "two different specs": (
         {"key_spec": "SYMMETRIC_DEFAULT", "customer_master_key_spec": "RSA_2048"},
         "ValidationException",
-        TWO_SPECS,
+        CONFLICTING_SPECS_MESSAGE,
     ),
     "imported material of ML-DSA": (
         {"origin": "EXTERNAL", "key_spec": "ML_DSA_44", "key_usage": "SIGN_VERIFY"},
@@ -195,7 +202,7 @@ def test_a_new_multi_region_key_is_a_primary_key(service: SimulatedService) -> N
     assert service.decrypt(service.encrypt(told.key_id)) == b"attack at dawn"
 
 
-@pytest.mark.parametrize(("members", "code", "message"), REFUSED.values(), ids=REFUSED)
+@pytest.mark.parametrize(("members", "code", "message"), UNSUPPORTED_KEY_CASES.values(), ids=UNSUPPORTED_KEY_CASES)
 def test_unsupported_keys_are_refused(
     service: SimulatedService, members: dict[str, Any], code: str, message: str
 ) -> None:
@@ -203,7 +210,7 @@ def test_unsupported_keys_are_refused(
     tags = members.get("tags")
     if isinstance(tags, list):
         members = members | {"tags": [Tag(tag_key=key, tag_value=value) for key, value in tags]}
-    with refused(code, message):
+    with expect_service_error(code, message):
         service.create(**members)
     assert service.records == {}
     assert service.vault.materials == []
@@ -212,7 +219,7 @@ def test_unsupported_keys_are_refused(
 def test_the_lockout_check_can_be_bypassed(service: SimulatedService) -> None:
     """The authorizer is told whether the caller bypasses it."""
     service.authorizer.refused_policies = {"{}"}
-    with refused("MalformedPolicyDocumentException"):
+    with expect_service_error("MalformedPolicyDocumentException"):
         service.create(policy="{}")
     key_id = service.create(policy="{}", bypass_policy_lockout_safety_check=True)
     assert service.records[key_id].attachments[POLICY_ATTACHMENT] == b"{}"
@@ -220,17 +227,19 @@ def test_the_lockout_check_can_be_bypassed(service: SimulatedService) -> None:
 
 def test_a_replayed_request_cannot_create_a_second_key(service: SimulatedService) -> None:
     """The key id derives from the proof, so the key already exists."""
-    request, claims = CreateKeyRequest(), service.claims("CreateKey")
-    service.answer("CreateKey", request, claims)
+    request, claims = CreateKeyRequest(), service.make_claims("CreateKey")
+    service.call_with_claims("CreateKey", request, claims)
     with pytest.raises(DuplicateError):
-        service.answer("CreateKey", request, claims)
+        service.call_with_claims("CreateKey", request, claims)
     assert len(service.records) == 1
 
 
 def test_key_ids_depend_on_account_and_proof(service: SimulatedService) -> None:
     """So an account cannot choose the key ids of another one."""
     ids = {
-        service.answer("CreateKey", CreateKeyRequest(), service.claims("CreateKey", account)).key_metadata.key_id
+        service.call_with_claims(
+            "CreateKey", CreateKeyRequest(), service.make_claims("CreateKey", account)
+        ).key_metadata.key_id
         for account in (ACCOUNT, OTHER_ACCOUNT)
     }
     assert len(ids | {service.create()}) == 3
@@ -255,15 +264,19 @@ def test_creating_a_key_with_tags_needs_a_second_permission(service: SimulatedSe
     ]
     service.authorizer.denied = {"kms:TagResource"}
     service.create()
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.create(tags=[Tag(tag_key="a", tag_value="1")])
 
 
 @pytest.mark.parametrize("operation", [CREATE_KEY_OPERATION, REKEY_OPERATION])
-def test_every_way_to_make_a_key_is_judged_by_the_same_conditions(operation: str, service: SimulatedService) -> None:
+def test_every_way_to_create_a_key_is_authorized_with_the_same_conditions(
+    operation: str, service: SimulatedService
+) -> None:
     """``tests/simulation/test_related_keys.py`` shows it for replicas."""
     ciphertext = service.encrypt(service.create())
-    expected = service.authorizer.conditions(service.authorizer.permissions.index(("kms:CreateKey", "*"))).keys()
+    expected = service.authorizer.get_condition_values(
+        service.authorizer.permissions.index(("kms:CreateKey", "*"))
+    ).keys()
     service.authorizer.asked.clear()
     named = (
         {"key_id": "new"}
@@ -272,4 +285,4 @@ def test_every_way_to_make_a_key_is_judged_by_the_same_conditions(operation: str
     )
     service.call(operation, **named)
     place = service.authorizer.permissions.index(("kms:CreateKey", "*"))
-    assert service.authorizer.conditions(place).keys() == expected
+    assert service.authorizer.get_condition_values(place).keys() == expected

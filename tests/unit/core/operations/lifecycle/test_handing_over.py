@@ -17,8 +17,8 @@ from keystead.core.protocols.aws_json.extension import (
 )
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
-from tests.simulators.fixed_rsa_keys import private_key, public_key
-from tests.simulators.operations import SimulatedService, refused
+from tests.simulators.fixed_rsa_keys import load_fixed_private_key, load_fixed_public_key
+from tests.simulators.operations import SimulatedService, expect_service_error
 
 
 class Owner:
@@ -47,29 +47,29 @@ def owner() -> Owner:
 
 
 @pytest.mark.parametrize("is_confirmed", [False, True])
-def test_the_sealed_key_brings_the_key_back(owner: Owner, *, is_confirmed: bool) -> None:
+def test_the_sealed_key_reinstates_the_key(owner: Owner, *, is_confirmed: bool) -> None:
     """With all versions. Meanwhile, nobody can use it."""
     sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     if is_confirmed:
         owner.confirm(sealed_key)
     for ciphertext in owner.sealed:
-        with refused("DisabledException"):
+        with expect_service_error("DisabledException"):
             owner.service.decrypt(ciphertext)
     assert owner.call(REINSTATE_KEY_OPERATION, sealed_key=sealed_key).key_state == "Enabled"
     assert [owner.service.decrypt(ciphertext) for ciphertext in owner.sealed] == [b"attack at dawn"] * 2
 
 
-def test_a_lost_answer_is_repeated_until_the_owner_has_confirmed(owner: Owner) -> None:
+def test_a_lost_response_is_repeated_until_the_owner_has_confirmed(owner: Owner) -> None:
     """So no answer contains the only copy. A repeated confirmation changes nothing."""
     first = owner.call(HAND_OVER_KEY_OPERATION)
     assert owner.call(HAND_OVER_KEY_OPERATION) == first
     done = owner.confirm(first.sealed_key)
     assert owner.confirm(first.sealed_key) == done
-    with refused("KMSInvalidStateException"):
+    with expect_service_error("KMSInvalidStateException"):
         owner.call(HAND_OVER_KEY_OPERATION)
 
 
-def test_a_repeated_answer_lacks_what_was_ended_meanwhile(owner: Owner) -> None:
+def test_a_repeated_response_omits_material_that_was_destroyed_meanwhile(owner: Owner) -> None:
     """It is as good as the first one, which may be lost: the owner can confirm it, and gets the key back with it."""
     owner.call(HAND_OVER_KEY_OPERATION)
     ended, _ = owner.call(LIST_KEY_MATERIALS_OPERATION).materials
@@ -80,10 +80,10 @@ def test_a_repeated_answer_lacks_what_was_ended_meanwhile(owner: Owner) -> None:
     assert owner.service.decrypt(owner.sealed[1]) == b"attack at dawn"
 
 
-def test_only_what_the_owner_has_is_deleted(owner: Owner) -> None:
+def test_only_material_that_the_owner_has_received_is_deleted(owner: Owner) -> None:
     """If a front end altered the answer, the digest does not match, and the service keeps the key."""
     sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         owner.confirm(sealed_key[:-1] + bytes((sealed_key[-1] ^ 1,)))
     assert owner.call(DESCRIBE_SUSPENSION_OPERATION).is_confirmed is False
     assert bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key) == sealed_key
@@ -116,32 +116,32 @@ def test_decrypt_never_opens_a_sealed_key(owner: Owner) -> None:
     owner.call(REINSTATE_KEY_OPERATION, sealed_key=sealed_key)
     for start in (0, sealed_key.index(b"key/")):
         for members in ({}, {"key_id": owner.key}):
-            with refused("InvalidCiphertextException"):
+            with expect_service_error("InvalidCiphertextException"):
                 owner.service.call("Decrypt", ciphertext_blob=sealed_key[start:], **members)
 
 
 def test_each_kind_of_suspension_has_its_own_secret(owner: Owner) -> None:
     """The error says which one is missing, and that of an earlier suspension does not help."""
     former = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
-    for members in ({}, {"private_key": private_key()}, {"sealed_key": former + b"x"}):
-        with refused(
+    for members in ({}, {"private_key": load_fixed_private_key()}, {"sealed_key": former + b"x"}):
+        with expect_service_error(
             "ValidationException",
             "1 validation error detected: SealedKey must be the sealed key that HandOverKey returned",
         ):
             owner.call(REINSTATE_KEY_OPERATION, **members)
-    with refused("KMSInvalidStateException"):
-        owner.call(SUSPEND_KEY_OPERATION, public_key=public_key())
+    with expect_service_error("KMSInvalidStateException"):
+        owner.call(SUSPEND_KEY_OPERATION, public_key=load_fixed_public_key())
     owner.call(REINSTATE_KEY_OPERATION, sealed_key=former)
-    with refused("KMSInvalidStateException"):
+    with expect_service_error("KMSInvalidStateException"):
         owner.confirm(former)
-    owner.call(SUSPEND_KEY_OPERATION, public_key=public_key())
-    with refused(
+    owner.call(SUSPEND_KEY_OPERATION, public_key=load_fixed_public_key())
+    with expect_service_error(
         "ValidationException",
         "1 validation error detected: Specify either PrivateKey or LockKey (the decrypted Lock field), but not both",
     ):
         owner.call(REINSTATE_KEY_OPERATION, sealed_key=former)
     for name in (HAND_OVER_KEY_OPERATION, CONFIRM_HANDOVER_OPERATION):
-        with refused("KMSInvalidStateException"):
+        with expect_service_error("KMSInvalidStateException"):
             owner.confirm(former) if name == CONFIRM_HANDOVER_OPERATION else owner.call(name)
 
 
@@ -149,7 +149,7 @@ def test_handing_over_needs_the_permission_to_suspend(owner: Owner) -> None:
     """Both steps do."""
     sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     owner.service.authorizer.denied = {"keystead:SuspendKey"}
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         owner.call(HAND_OVER_KEY_OPERATION)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         owner.confirm(sealed_key)

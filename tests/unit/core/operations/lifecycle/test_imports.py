@@ -16,7 +16,7 @@ from keystead.core.tokens.key_token import compute_material_id
 from keystead.errors import RecordError, RetiredKey
 from keystead.identifiers import DomainKeyId, KeyId
 from tests.simulators.key_import import HYBRID_256, OAEP_256, encode_pkcs8, wrap_key_material
-from tests.simulators.operations import OTHER_ACCOUNT, START_TIME_MS, refused
+from tests.simulators.operations import OTHER_ACCOUNT, START_TIME_MS, expect_service_error
 from tests.simulators.vault import SimulatedVault
 from tests.unit.core.operations.importers import (
     FIRST_MATERIAL,
@@ -33,7 +33,7 @@ OPERATIONS: dict[str, dict[str, Any]] = {
     "ImportKeyMaterial": {"import_token": b"token", "encrypted_key_material": b"wrapped"} | NO_EXPIRATION,
     "DeleteImportedKeyMaterial": {},
 }
-TO_COME = (START_TIME_MS + ONE_DAY_MS) / 1000
+FUTURE_TIMESTAMP_SECONDS = (START_TIME_MS + ONE_DAY_MS) / 1000
 
 
 @pytest.fixture
@@ -42,9 +42,9 @@ def customer() -> Importer:
     return Importer()
 
 
-def key_metadata(customer: Importer, key_id: KeyId) -> KeyMetadata:
+def read_key_metadata(customer: Importer, key_id: KeyId) -> KeyMetadata:
     """Return the head of a key."""
-    return customer.service.key_metadata(key_id)
+    return customer.service.read_key_metadata(key_id)
 
 
 def test_a_new_key_of_external_origin_has_no_material(customer: Importer) -> None:
@@ -55,13 +55,13 @@ def test_a_new_key_of_external_origin_has_no_material(customer: Importer) -> Non
     assert told.expiration_model is told.valid_to is told.current_key_material_id is None
     assert customer.service.records[key_id].tokens == {}
     assert customer.service.vault.materials == []
-    with refused("KMSInvalidStateException", f"{told.arn} is pending import."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is pending import."):
         customer.service.encrypt(key_id)
     for operation in ("EnableKey", "DisableKey", "RotateKeyOnDemand"):
-        with refused("KMSInvalidStateException", f"{told.arn} is pending import."):
+        with expect_service_error("KMSInvalidStateException", f"{told.arn} is pending import."):
             customer.call(operation, key_id=key_id)
     customer.call("UpdateKeyDescription", key_id=key_id, description="later")
-    assert customer.materials(key_id) == []
+    assert customer.list_materials(key_id) == []
 
 
 def test_imported_material_encrypts(customer: Importer) -> None:
@@ -77,16 +77,16 @@ def test_imported_material_encrypts(customer: Importer) -> None:
     assert (
         answer.key_material_id
         == told.current_key_material_id
-        == key_metadata(customer, key_id).newest_version.material_id.hex()
+        == read_key_metadata(customer, key_id).newest_version.material_id.hex()
     )
     assert customer.service.decrypt(customer.service.encrypt(key_id)) == b"attack at dawn"
 
 
 def test_the_same_bytes_in_another_key_are_another_material(customer: Importer) -> None:
     """The material id differs, and ciphertexts of one key do not decrypt with the other."""
-    one, other = customer.imported(), customer.imported()
+    one, other = customer.create_key_with_material(), customer.create_key_with_material()
     assert customer.describe(one).current_key_material_id != customer.describe(other).current_key_material_id
-    with refused("IncorrectKeyException"):
+    with expect_service_error("IncorrectKeyException"):
         customer.service.decrypt(customer.service.encrypt(one), key_id=other)
 
 
@@ -96,7 +96,7 @@ def test_the_same_bytes_in_another_key_are_another_material(customer: Importer) 
 def test_every_supported_wrapping_algorithm_works(customer: Importer, algorithm: str, spec: str) -> None:
     """With the requested wrapping key spec. The parameters are valid for a day."""
     key_id = customer.create_pending_key()
-    given = customer.parameters(key_id, algorithm, spec)
+    given = customer.get_import_parameters(key_id, algorithm, spec)
     public_key = load_der_public_key(given.public_key)
     assert isinstance(public_key, RSAPublicKey)
     assert public_key.key_size == int(spec.removeprefix("RSA_"))
@@ -112,7 +112,7 @@ def test_every_supported_wrapping_algorithm_works(customer: Importer, algorithm:
     assert customer.service.vault.materials == [FIRST_MATERIAL]
 
 
-UNSUPPORTED = {
+UNSUPPORTED_WRAPPING_CASES = {
     "PKCS #1 v1.5": (
         "symmetric",
         "RSAES_PKCS1_V1_5",
@@ -130,86 +130,88 @@ UNSUPPORTED = {
 }
 
 
-@pytest.mark.parametrize(("kind", "algorithm", "spec", "message"), UNSUPPORTED.values(), ids=UNSUPPORTED)
+@pytest.mark.parametrize(
+    ("kind", "algorithm", "spec", "message"), UNSUPPORTED_WRAPPING_CASES.values(), ids=UNSUPPORTED_WRAPPING_CASES
+)
 def test_unsupported_wrapping_algorithms_are_refused(
     customer: Importer, kind: str, algorithm: str, spec: str, message: str
 ) -> None:
     """With the error of the service model."""
     key_id = customer.create_pending_key(**KEY_PARAMETERS[kind])
-    with refused("UnsupportedOperationException", message):
-        customer.parameters(key_id, algorithm, spec)
+    with expect_service_error("UnsupportedOperationException", message):
+        customer.get_import_parameters(key_id, algorithm, spec)
 
 
 @pytest.mark.parametrize("algorithm", ["RSAES_OAEP_SHA_1", OAEP_256])
 def test_p_521_keys_do_not_fit_under_rsa_2048(customer: Importer, algorithm: str) -> None:
     """They fit under a longer wrapping key, and with an AES key in between."""
     key_id = customer.create_pending_key(key_spec="ECC_NIST_P521", key_usage="SIGN_VERIFY")
-    with refused("UnsupportedOperationException"):
-        customer.parameters(key_id, algorithm, "RSA_2048")
-    customer.parameters(key_id, algorithm, "RSA_3072")
-    customer.parameters(key_id, HYBRID_256, "RSA_2048")
+    with expect_service_error("UnsupportedOperationException"):
+        customer.get_import_parameters(key_id, algorithm, "RSA_2048")
+    customer.get_import_parameters(key_id, algorithm, "RSA_3072")
+    customer.get_import_parameters(key_id, HYBRID_256, "RSA_2048")
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_import_needs_a_usable_key_of_external_origin(customer: Importer, operation: str) -> None:
     """Refused for other origins and accounts, for aliases, and while deletion is pending."""
     own, key_id = customer.service.create(), customer.create_pending_key()
-    arn = key_metadata(customer, key_id).arn
-    message = f"{key_metadata(customer, own).arn} origin is AWS_KMS which is not valid for this operation."
-    with refused("UnsupportedOperationException", message):
+    arn = read_key_metadata(customer, key_id).arn
+    message = f"{read_key_metadata(customer, own).arn} origin is AWS_KMS which is not valid for this operation."
+    with expect_service_error("UnsupportedOperationException", message):
         customer.call(operation, key_id=own, **OPERATIONS[operation])
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         customer.call(operation, OTHER_ACCOUNT, key_id=arn, **OPERATIONS[operation])
     customer.call("CreateAlias", alias_name="alias/a", target_key_id=key_id)
-    with refused("InvalidArnException"):
+    with expect_service_error("InvalidArnException"):
         customer.call(operation, key_id="alias/a", **OPERATIONS[operation])
     customer.call("ScheduleKeyDeletion", key_id=key_id)
     if operation == "DeleteImportedKeyMaterial":
         customer.call(operation, key_id=key_id)
         return
-    with refused("KMSInvalidStateException", f"{arn} is pending deletion."):
+    with expect_service_error("KMSInvalidStateException", f"{arn} is pending deletion."):
         customer.call(operation, key_id=key_id, **OPERATIONS[operation])
 
 
 def test_an_import_token_can_be_reused_for_a_day(customer: Importer) -> None:
     """Newer tokens do not invalidate it."""
     key_id = customer.create_pending_key()
-    given, _ = customer.parameters(key_id), customer.parameters(key_id)
+    given, _ = customer.get_import_parameters(key_id), customer.get_import_parameters(key_id)
     sent = given.import_token, wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL)
     customer.send(key_id, *sent, **NO_EXPIRATION)
     customer.remove(key_id)
     customer.service.clock = START_TIME_MS + IMPORT_TOKEN_LIFETIME_MS - 1
     customer.send(key_id, *sent, **NO_EXPIRATION)
     customer.service.clock += 1
-    with refused("ExpiredImportTokenException"):
+    with expect_service_error("ExpiredImportTokenException"):
         customer.send(key_id, *sent, **NO_EXPIRATION)
 
 
 def test_an_import_token_works_for_its_key_only(customer: Importer) -> None:
     """Altered tokens and other sealed data are refused as well."""
     key_id, other = customer.create_pending_key(), customer.create_pending_key()
-    given = customer.parameters(key_id)
+    given = customer.get_import_parameters(key_id)
     wrapped = wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL)
     token = given.import_token
     for wrong in (token[:-1], token[:-1] + bytes((token[-1] ^ 1,)), customer.service.records[key_id].head, b"token"):
-        with refused("InvalidImportTokenException"):
+        with expect_service_error("InvalidImportTokenException"):
             customer.send(key_id, wrong, wrapped, **NO_EXPIRATION)
-    with refused("InvalidImportTokenException"):
+    with expect_service_error("InvalidImportTokenException"):
         customer.send(other, token, wrapped, **NO_EXPIRATION)
-    assert customer.state(key_id) == customer.state(other) == "PendingImport"
+    assert customer.get_key_state(key_id) == customer.get_key_state(other) == "PendingImport"
     assert customer.service.vault.materials == []
 
 
 def test_a_token_under_a_retired_domain_key_has_expired(customer: Importer, monkeypatch: pytest.MonkeyPatch) -> None:
     """The customer must request new parameters, as after a day."""
     key_id = customer.create_pending_key()
-    given = customer.parameters(key_id)
+    given = customer.get_import_parameters(key_id)
 
     def retired(_head: KeyMetadata, _token: bytes) -> None:
         raise RetiredKey("retired")
 
     monkeypatch.setattr(customer.service.vault, "open_import_token", retired)
-    with refused("ExpiredImportTokenException"):
+    with expect_service_error("ExpiredImportTokenException"):
         customer.send(
             key_id, given.import_token, wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL), **NO_EXPIRATION
         )
@@ -219,25 +221,25 @@ def test_a_token_under_a_retired_domain_key_has_expired(customer: Importer, monk
 def test_material_that_cannot_be_unwrapped_is_refused(customer: Importer, algorithm: str) -> None:
     """Wrapped for another key or with another algorithm, altered or truncated."""
     key_id = customer.create_pending_key()
-    given = customer.parameters(key_id, algorithm)
+    given = customer.get_import_parameters(key_id, algorithm)
     good = wrap_key_material(given.public_key, algorithm, FIRST_MATERIAL)
     foreign = wrap_key_material(
-        customer.parameters(key_id, algorithm, "RSA_3072").public_key, algorithm, FIRST_MATERIAL
+        customer.get_import_parameters(key_id, algorithm, "RSA_3072").public_key, algorithm, FIRST_MATERIAL
     )
     other = wrap_key_material(given.public_key, HYBRID_256 if algorithm == OAEP_256 else OAEP_256, FIRST_MATERIAL)
     sha_1 = wrap_key_material(given.public_key, algorithm.replace("SHA_256", "SHA_1"), FIRST_MATERIAL)
     key_change = [bytes((*good[:at], good[at] ^ 1, *good[at + 1 :])) for at in (0, 255, -1 % len(good))]
     for wrong in (foreign, other, sha_1, good[:-1], good + b"\x00", b"x", *key_change):
-        with refused("InvalidCiphertextException"):
+        with expect_service_error("InvalidCiphertextException"):
             customer.send(key_id, given.import_token, wrong, **NO_EXPIRATION)
-    assert customer.state(key_id) == "PendingImport"
+    assert customer.get_key_state(key_id) == "PendingImport"
 
 
 def test_the_aes_wrapping_key_must_have_256_bits(customer: Importer) -> None:
     """It may protect an RSA key for decades."""
     key_id = customer.create_pending_key()
-    given = customer.parameters(key_id, HYBRID_256)
-    with refused("InvalidCiphertextException"):
+    given = customer.get_import_parameters(key_id, HYBRID_256)
+    with expect_service_error("InvalidCiphertextException"):
         customer.send(
             key_id,
             given.import_token,
@@ -250,28 +252,28 @@ def test_the_aes_wrapping_key_must_have_256_bits(customer: Importer) -> None:
 def test_symmetric_material_must_have_256_bits(customer: Importer, size: int) -> None:
     """Other lengths are refused."""
     key_id = customer.create_pending_key()
-    with refused("IncorrectKeyMaterialException"):
+    with expect_service_error("IncorrectKeyMaterialException"):
         customer.put(key_id, bytes(size), **NO_EXPIRATION)
-    assert customer.state(key_id) == "PendingImport"
+    assert customer.get_key_state(key_id) == "PendingImport"
 
 
 @pytest.mark.parametrize(("spec", "least"), [("HMAC_224", 28), ("HMAC_256", 32), ("HMAC_384", 48), ("HMAC_512", 64)])
 def test_mac_material_is_as_long_as_the_digest_or_longer(customer: Importer, spec: str, least: int) -> None:
     """Up to 1,024 bits. Its MACs verify."""
     for size in (least, 128):
-        key_id = customer.imported(bytes(range(size)), key_spec=spec, key_usage="GENERATE_VERIFY_MAC")
+        key_id = customer.create_key_with_material(bytes(range(size)), key_spec=spec, key_usage="GENERATE_VERIFY_MAC")
         members = {"key_id": key_id, "message": b"x", "mac_algorithm": spec.replace("HMAC", "HMAC_SHA")}
         mac = customer.call("GenerateMac", **members).mac
         assert customer.call("VerifyMac", mac=mac, **members).mac_valid
     for size in (least - 1, 129):
-        with refused("IncorrectKeyMaterialException"):
-            customer.imported(bytes(size), key_spec=spec, key_usage="GENERATE_VERIFY_MAC")
+        with expect_service_error("IncorrectKeyMaterialException"):
+            customer.create_key_with_material(bytes(size), key_spec=spec, key_usage="GENERATE_VERIFY_MAC")
 
 
 EXPIRIES: dict[str, dict[str, Any]] = {
     "no date": {},
     "no date, said": {"expiration_model": "KEY_MATERIAL_EXPIRES"},
-    "a date of what never expires": NO_EXPIRATION | {"valid_to": TO_COME},
+    "a date of what never expires": NO_EXPIRATION | {"valid_to": FUTURE_TIMESTAMP_SECONDS},
     "now": {"valid_to": START_TIME_MS / 1000},
     "a day ago": {"valid_to": (START_TIME_MS - ONE_DAY_MS) / 1000},
     "more than a year to come": {"valid_to": (START_TIME_MS + MAX_MATERIAL_VALIDITY_MS + 1) / 1000},
@@ -282,44 +284,44 @@ EXPIRIES: dict[str, dict[str, Any]] = {
 def test_invalid_expiry_dates_are_refused(customer: Importer, members: dict[str, Any]) -> None:
     """Before anything is decrypted."""
     key_id = customer.create_pending_key()
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         customer.put(key_id, FIRST_MATERIAL, **members)
-    assert customer.state(key_id) == "PendingImport"
+    assert customer.get_key_state(key_id) == "PendingImport"
 
 
 def test_an_expiry_date_is_required_by_default(customer: Importer) -> None:
     """The message is that of AWS KMS."""
     message = "A validTo date must be set if the ExpirationModel is KEY_MATERIAL_EXPIRES"
-    with refused("ValidationException", message):
+    with expect_service_error("ValidationException", message):
         customer.put(customer.create_pending_key(), FIRST_MATERIAL)
 
 
 def test_expired_material_is_unusable_immediately(customer: Importer) -> None:
     """Even before it is removed. After another import its ciphertexts decrypt again."""
     key_id = customer.create_pending_key()
-    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
+    customer.put(key_id, FIRST_MATERIAL, valid_to=FUTURE_TIMESTAMP_SECONDS)
     told = customer.describe(key_id)
-    assert (told.expiration_model, told.valid_to) == ("KEY_MATERIAL_EXPIRES", TO_COME)
+    assert (told.expiration_model, told.valid_to) == ("KEY_MATERIAL_EXPIRES", FUTURE_TIMESTAMP_SECONDS)
     ciphertext = customer.service.encrypt(key_id)
     customer.service.clock = START_TIME_MS + ONE_DAY_MS - 1
     assert customer.service.decrypt(ciphertext) == b"attack at dawn"
     customer.service.clock += 1
     told = customer.describe(key_id)
     assert (told.key_state, told.enabled, told.expiration_model, told.valid_to) == ("PendingImport", False, None, None)
-    with refused("KMSInvalidStateException", f"{told.arn} is pending import."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is pending import."):
         customer.service.decrypt(ciphertext)
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
-    assert (customer.state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
+    assert (customer.get_key_state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
 
 
 def test_importing_the_same_material_changes_the_expiry_date(customer: Importer) -> None:
     """A disabled key stays disabled."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     customer.call("DisableKey", key_id=key_id)
-    before = key_metadata(customer, key_id).newest_version
-    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
-    after = key_metadata(customer, key_id).newest_version
-    assert (after.expires, customer.state(key_id)) == (START_TIME_MS + ONE_DAY_MS, "Disabled")
+    before = read_key_metadata(customer, key_id).newest_version
+    customer.put(key_id, FIRST_MATERIAL, valid_to=FUTURE_TIMESTAMP_SECONDS)
+    after = read_key_metadata(customer, key_id).newest_version
+    assert (after.expires, customer.get_key_state(key_id)) == (START_TIME_MS + ONE_DAY_MS, "Disabled")
     assert after.token != before.token
     assert (after.material_id, after.created, after.domain_key) == (
         before.material_id,
@@ -330,24 +332,24 @@ def test_importing_the_same_material_changes_the_expiry_date(customer: Importer)
 
 def test_deleting_material_deletes_its_token(customer: Importer) -> None:
     """The material id stays, so that only the same material can be imported again."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     ciphertext, material_id = customer.service.encrypt(key_id), customer.describe(key_id).current_key_material_id
     answer = customer.remove(key_id)
     assert (answer.key_id, answer.key_material_id) == (customer.describe(key_id).arn, material_id)
     assert customer.service.records[key_id].tokens == {}
     told = customer.describe(key_id)
     assert (told.key_state, told.expiration_model, told.current_key_material_id) == ("PendingImport", None, material_id)
-    with refused("KMSInvalidStateException"):
+    with expect_service_error("KMSInvalidStateException"):
         customer.service.decrypt(ciphertext)
-    with refused("IncorrectKeyMaterialException"):
+    with expect_service_error("IncorrectKeyMaterialException"):
         customer.put(key_id, SECOND_MATERIAL, **NO_EXPIRATION)
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
-    assert (customer.state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
+    assert (customer.get_key_state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
 
 
 def test_a_deleted_token_cannot_be_replayed(customer: Importer) -> None:
     """The key metadata says that the material is missing."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     kept = customer.service.records[key_id].tokens
     customer.remove(key_id)
     record = customer.service.records[key_id]
@@ -362,23 +364,23 @@ def test_deleting_missing_material_changes_nothing(customer: Importer, monkeypat
     assert customer.remove(key_id).list_present_members() == ("key_id",)
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     customer.remove(key_id)
-    before = key_metadata(customer, key_id)
+    before = read_key_metadata(customer, key_id)
     monkeypatch.setattr(SimulatedVault, "newest_domain_key", DomainKeyId(bytes(16)))
     customer.remove(key_id)
-    after = key_metadata(customer, key_id)
+    after = read_key_metadata(customer, key_id)
     assert (after.versions, after.state) == (before.versions, before.state)
 
 
 def test_material_can_be_deleted_while_deletion_is_pending(customer: Importer) -> None:
     """After cancellation the key is pending import."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     customer.call("ScheduleKeyDeletion", key_id=key_id)
     customer.remove(key_id)
-    assert customer.state(key_id) == "PendingDeletion"
+    assert customer.get_key_state(key_id) == "PendingDeletion"
     customer.call("CancelKeyDeletion", key_id=key_id)
-    assert customer.state(key_id) == "PendingImport"
+    assert customer.get_key_state(key_id) == "PendingImport"
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
-    assert customer.state(key_id) == "Enabled"
+    assert customer.get_key_state(key_id) == "Enabled"
 
 
 @pytest.mark.parametrize("kind", ["mac", "curve", "RSA"])
@@ -390,17 +392,17 @@ def test_material_can_be_deleted_while_deletion_is_pending(customer: Importer) -
 def test_only_symmetric_keys_have_several_materials(customer: Importer, kind: str, members: dict[str, Any]) -> None:
     """Members about several materials are refused for other keys."""
     key_id = customer.create_pending_key(**KEY_PARAMETERS[kind])
-    with refused("UnsupportedOperationException"):
+    with expect_service_error("UnsupportedOperationException"):
         customer.send(key_id, b"token", b"wrapped", **(NO_EXPIRATION | members))
 
 
 def test_new_material_is_pending_until_rotation(customer: Importer) -> None:
     """The first material encrypts until then. Afterwards both decrypt."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     first = customer.describe(key_id).current_key_material_id
     before = customer.service.encrypt(key_id)
     second = customer.add(key_id, SECOND_MATERIAL).key_material_id
-    assert (customer.state(key_id), customer.describe(key_id).current_key_material_id) == ("Enabled", first)
+    assert (customer.get_key_state(key_id), customer.describe(key_id).current_key_material_id) == ("Enabled", first)
     assert sorted(customer.service.records[key_id].tokens) == [0, 1]
     between = customer.service.encrypt(key_id)
     customer.service.clock += ONE_DAY_MS
@@ -410,27 +412,27 @@ def test_new_material_is_pending_until_rotation(customer: Importer) -> None:
     for ciphertext, material in ((before, first), (between, first), (customer.service.encrypt(key_id), second)):
         answer = customer.call("Decrypt", ciphertext_blob=ciphertext)
         assert (answer.plaintext, answer.key_material_id) == (b"attack at dawn", material)
-    newest = key_metadata(customer, key_id).newest_version
+    newest = read_key_metadata(customer, key_id).newest_version
     assert (newest.number, newest.kind, newest.created) == (2, "ON_DEMAND", START_TIME_MS + ONE_DAY_MS)
 
 
 def test_rotation_needs_pending_material(customer: Importer) -> None:
     """It fails if that has expired, was deleted, or was used."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     message = f"No available key material pending rotation for the key: {customer.describe(key_id).arn}."
 
     def not_rotated() -> None:
-        with refused("KMSInvalidStateException", message):
+        with expect_service_error("KMSInvalidStateException", message):
             customer.call("RotateKeyOnDemand", key_id=key_id)
 
     not_rotated()
-    customer.add(key_id, SECOND_MATERIAL, valid_to=TO_COME, expiration_model="KEY_MATERIAL_EXPIRES")
+    customer.add(key_id, SECOND_MATERIAL, valid_to=FUTURE_TIMESTAMP_SECONDS, expiration_model="KEY_MATERIAL_EXPIRES")
     customer.service.clock += ONE_DAY_MS
-    assert customer.state(key_id) == "Enabled"
+    assert customer.get_key_state(key_id) == "Enabled"
     not_rotated()
     second = customer.add(key_id, SECOND_MATERIAL).key_material_id
     customer.remove(key_id, key_material_id=second)
-    assert customer.state(key_id) == "Enabled"
+    assert customer.get_key_state(key_id) == "Enabled"
     not_rotated()
     customer.add(key_id, THIRD_MATERIAL)
     customer.call("RotateKeyOnDemand", key_id=key_id)
@@ -439,7 +441,7 @@ def test_rotation_needs_pending_material(customer: Importer) -> None:
 
 def test_pending_material_is_not_a_rotation_in_progress(customer: Importer) -> None:
     """Rotation happens on request, at once."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     customer.add(key_id, SECOND_MATERIAL)
     assert customer.call("GetKeyRotationStatus", key_id=key_id).on_demand_rotation_start_date is None
     customer.call("RotateKeyOnDemand", key_id=key_id)
@@ -448,26 +450,26 @@ def test_pending_material_is_not_a_rotation_in_progress(customer: Importer) -> N
 
 def test_only_one_material_can_be_pending(customer: Importer) -> None:
     """Another one is refused; the same replaces it; deleting it makes room."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     second = customer.add(key_id, SECOND_MATERIAL).key_material_id
     third = compute_material_id(key_id, THIRD_MATERIAL, b"").hex()
     message = (
-        f"New key material (id: {third}) cannot be imported into KMS key {key_metadata(customer, key_id).arn}, "
+        f"New key material (id: {third}) cannot be imported into KMS key {read_key_metadata(customer, key_id).arn}, "
         f"because another key material (id: {second}) is pending rotation."
     )
-    with refused("KMSInvalidStateException", message):
+    with expect_service_error("KMSInvalidStateException", message):
         customer.add(key_id, THIRD_MATERIAL)
-    customer.put(key_id, SECOND_MATERIAL, import_type="EXISTING_KEY_MATERIAL", valid_to=TO_COME)
-    pending = key_metadata(customer, key_id).pending
+    customer.put(key_id, SECOND_MATERIAL, import_type="EXISTING_KEY_MATERIAL", valid_to=FUTURE_TIMESTAMP_SECONDS)
+    pending = read_key_metadata(customer, key_id).pending
     assert pending is not None
     assert (pending.expires, pending.material_id.hex()) == (START_TIME_MS + ONE_DAY_MS, second)
     customer.remove(key_id, key_material_id=second)
-    assert key_metadata(customer, key_id).pending is None
+    assert read_key_metadata(customer, key_id).pending is None
     assert customer.add(key_id, THIRD_MATERIAL).key_material_id == third
-    assert customer.materials(key_id)[-1].key_material_id == third
+    assert customer.list_materials(key_id)[-1].key_material_id == third
 
 
-WRONG: dict[str, tuple[bytes, dict[str, Any], str]] = {
+MISMATCHED_MATERIAL_CASES: dict[str, tuple[bytes, dict[str, Any], str]] = {
     "another than before": (SECOND_MATERIAL, {}, "IncorrectKeyMaterialException"),
     "another, said to be known": (
         SECOND_MATERIAL,
@@ -484,14 +486,16 @@ WRONG: dict[str, tuple[bytes, dict[str, Any], str]] = {
 }
 
 
-@pytest.mark.parametrize(("material", "members", "code"), WRONG.values(), ids=WRONG)
+@pytest.mark.parametrize(
+    ("material", "members", "code"), MISMATCHED_MATERIAL_CASES.values(), ids=MISMATCHED_MATERIAL_CASES
+)
 def test_material_must_match_the_request(
     customer: Importer, material: bytes, members: dict[str, Any], code: str
 ) -> None:
     """Otherwise nothing changes."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     before = customer.service.records[key_id]
-    with refused(code):
+    with expect_service_error(code):
         customer.put(key_id, material, **(NO_EXPIRATION | members))
     assert customer.service.records[key_id] == before
 
@@ -499,46 +503,48 @@ def test_material_must_match_the_request(
 def test_the_first_material_cannot_be_existing_material(customer: Importer) -> None:
     """By default it is new."""
     key_id = customer.create_pending_key()
-    with refused("IncorrectKeyMaterialException"):
+    with expect_service_error("IncorrectKeyMaterialException"):
         customer.put(key_id, FIRST_MATERIAL, import_type="EXISTING_KEY_MATERIAL", **NO_EXPIRATION)
     customer.put(key_id, FIRST_MATERIAL, import_type="NEW_KEY_MATERIAL", **NO_EXPIRATION)
-    assert customer.state(key_id) == "Enabled"
+    assert customer.get_key_state(key_id) == "Enabled"
 
 
 def test_a_key_needs_all_of_its_materials(customer: Importer) -> None:
     """Importing the last missing one enables it."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     old = customer.service.encrypt(key_id)
     customer.add(key_id, SECOND_MATERIAL)
     customer.call("RotateKeyOnDemand", key_id=key_id)
-    first, second = (one.key_material_id for one in customer.materials(key_id))
+    first, second = (one.key_material_id for one in customer.list_materials(key_id))
     assert customer.remove(key_id).key_material_id == second
     customer.remove(key_id, key_material_id=first)
     assert customer.service.records[key_id].tokens == {}
     for material, state in ((FIRST_MATERIAL, "PendingImport"), (SECOND_MATERIAL, "Enabled")):
-        assert customer.state(key_id) == "PendingImport"
+        assert customer.get_key_state(key_id) == "PendingImport"
         customer.put(key_id, material, **NO_EXPIRATION)
-        assert customer.state(key_id) == state
+        assert customer.get_key_state(key_id) == state
     assert customer.service.decrypt(old) == b"attack at dawn"
 
 
 def test_describe_key_reports_the_earliest_expiry(customer: Importer) -> None:
     """Pending material does not count."""
-    key_id = customer.imported()
-    customer.add(key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME + 60)
+    key_id = customer.create_key_with_material()
+    customer.add(
+        key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=FUTURE_TIMESTAMP_SECONDS + 60
+    )
     assert customer.describe(key_id).expiration_model == "KEY_MATERIAL_DOES_NOT_EXPIRE"
     customer.call("RotateKeyOnDemand", key_id=key_id)
-    assert customer.describe(key_id).valid_to == TO_COME + 60
-    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
-    assert customer.describe(key_id).valid_to == TO_COME
+    assert customer.describe(key_id).valid_to == FUTURE_TIMESTAMP_SECONDS + 60
+    customer.put(key_id, FIRST_MATERIAL, valid_to=FUTURE_TIMESTAMP_SECONDS)
+    assert customer.describe(key_id).valid_to == FUTURE_TIMESTAMP_SECONDS
 
 
 def test_all_materials_are_listed(customer: Importer) -> None:
     """With state, import, expiry and description. By default only completed rotations are listed."""
     key_id = customer.create_pending_key()
-    customer.put(key_id, FIRST_MATERIAL, key_material_description="first half", valid_to=TO_COME)
+    customer.put(key_id, FIRST_MATERIAL, key_material_description="first half", valid_to=FUTURE_TIMESTAMP_SECONDS)
     customer.add(key_id, SECOND_MATERIAL, key_material_description="other half")
-    entries = customer.materials(key_id)
+    entries = customer.list_materials(key_id)
     assert [
         (
             one.key_material_state,
@@ -551,13 +557,13 @@ def test_all_materials_are_listed(customer: Importer) -> None:
         )
         for one in entries
     ] == [
-        ("CURRENT", "IMPORTED", "KEY_MATERIAL_EXPIRES", TO_COME, "first half", None, None),
+        ("CURRENT", "IMPORTED", "KEY_MATERIAL_EXPIRES", FUTURE_TIMESTAMP_SECONDS, "first half", None, None),
         ("PENDING_ROTATION", "IMPORTED", "KEY_MATERIAL_DOES_NOT_EXPIRE", None, "other half", None, None),
     ]
     assert customer.call("ListKeyRotations", key_id=key_id).rotations == []
     customer.call("RotateKeyOnDemand", key_id=key_id)
     customer.remove(key_id, key_material_id=entries[0].key_material_id)
-    first, second = customer.materials(key_id)
+    first, second = customer.list_materials(key_id)
     assert (first.key_material_state, first.import_state) == ("NON_CURRENT", "PENDING_IMPORT")
     assert first.expiration_model is first.valid_to is None
     assert (second.key_material_state, second.rotation_type) == ("CURRENT", "ON_DEMAND")
@@ -567,11 +573,11 @@ def test_all_materials_are_listed(customer: Importer) -> None:
 def test_expired_material_is_listed_as_pending_import(customer: Importer) -> None:
     """Even before it is removed. Expired pending material is not listed."""
     key_id = customer.create_pending_key()
-    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
-    customer.add(key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME)
-    assert [one.import_state for one in customer.materials(key_id)] == ["IMPORTED", "IMPORTED"]
+    customer.put(key_id, FIRST_MATERIAL, valid_to=FUTURE_TIMESTAMP_SECONDS)
+    customer.add(key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=FUTURE_TIMESTAMP_SECONDS)
+    assert [one.import_state for one in customer.list_materials(key_id)] == ["IMPORTED", "IMPORTED"]
     customer.service.clock = START_TIME_MS + ONE_DAY_MS
-    (first,) = customer.materials(key_id)
+    (first,) = customer.list_materials(key_id)
     assert (first.key_material_state, first.import_state, first.valid_to) == ("CURRENT", "PENDING_IMPORT", None)
 
 
@@ -579,44 +585,47 @@ def test_a_description_stays_until_it_is_replaced(customer: Importer) -> None:
     """Even while the material is missing."""
     key_id = customer.create_pending_key()
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
-    assert customer.materials(key_id)[0].key_material_description is None
+    assert customer.list_materials(key_id)[0].key_material_description is None
     customer.put(key_id, FIRST_MATERIAL, key_material_description="first half", **NO_EXPIRATION)
     customer.remove(key_id)
-    assert customer.materials(key_id)[0].key_material_description == "first half"
+    assert customer.list_materials(key_id)[0].key_material_description == "first half"
     customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
-    assert customer.materials(key_id)[0].key_material_description == "first half"
+    assert customer.list_materials(key_id)[0].key_material_description == "first half"
     customer.put(key_id, FIRST_MATERIAL, key_material_description="only half", **NO_EXPIRATION)
-    assert customer.materials(key_id)[0].key_material_description == "only half"
+    assert customer.list_materials(key_id)[0].key_material_description == "only half"
 
 
 def test_unknown_materials_cannot_be_deleted(customer: Importer) -> None:
     """They are identified by material id."""
-    key_id, other = customer.imported(), customer.imported()
+    key_id, other = customer.create_key_with_material(), customer.create_key_with_material()
     foreign = customer.describe(other).current_key_material_id
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         customer.remove(key_id, key_material_id=foreign)
-    assert customer.state(key_id) == "Enabled"
+    assert customer.get_key_state(key_id) == "Enabled"
 
 
 def test_a_key_is_rotated_25_times_on_demand(customer: Importer) -> None:
     """The same limit as for generated material."""
-    key_id = customer.imported()
+    key_id = customer.create_key_with_material()
     for number in range(MAX_ON_DEMAND_ROTATIONS + 1):
         customer.add(key_id, number.to_bytes(32, "big"))
         if number < MAX_ON_DEMAND_ROTATIONS:
             customer.call("RotateKeyOnDemand", key_id=key_id)
-    with refused("LimitExceededException"):
+    with expect_service_error("LimitExceededException"):
         customer.call("RotateKeyOnDemand", key_id=key_id)
 
 
 def test_policies_can_test_wrapping_and_expiry(customer: Importer) -> None:
     """With the condition keys of AWS KMS."""
     key_id = customer.create_pending_key()
-    customer.put(key_id, FIRST_MATERIAL, HYBRID_256, "RSA_3072", valid_to=TO_COME)
-    parameters, given = (customer.service.authorizer.conditions(place) for place in (-2, -1))
+    customer.put(key_id, FIRST_MATERIAL, HYBRID_256, "RSA_3072", valid_to=FUTURE_TIMESTAMP_SECONDS)
+    parameters, given = (customer.service.authorizer.get_condition_values(place) for place in (-2, -1))
     assert parameters["kms:wrappingalgorithm"] == HYBRID_256
     assert parameters["kms:wrappingkeyspec"] == "RSA_3072"
-    assert (given["kms:expirationmodel"], given["kms:validto"]) == ("KEY_MATERIAL_EXPIRES", str(int(TO_COME)))
+    assert (given["kms:expirationmodel"], given["kms:validto"]) == (
+        "KEY_MATERIAL_EXPIRES",
+        str(int(FUTURE_TIMESTAMP_SECONDS)),
+    )
     assert given["kms:keyorigin"] == "EXTERNAL"
     assert [access.action for access in customer.service.authorizer.asked[-2:]] == [
         "kms:GetParametersForImport",
@@ -642,8 +651,8 @@ def test_an_imported_private_key_signs(customer: Importer, spec: str) -> None:
     algorithm, make = PAIRS[spec]
     private, other = make(), make()
     key_id = customer.create_pending_key(key_spec=spec, key_usage="SIGN_VERIFY")
-    arn = key_metadata(customer, key_id).arn
-    with refused("KMSInvalidStateException", f"{arn} is pending import."):
+    arn = read_key_metadata(customer, key_id).arn
+    with expect_service_error("KMSInvalidStateException", f"{arn} is pending import."):
         customer.call("GetPublicKey", key_id=key_id)
     answer = customer.put(key_id, encode_pkcs8(private), HYBRID_256, **NO_EXPIRATION)
     assert answer.list_present_members() == ("key_id",)
@@ -655,9 +664,9 @@ def test_an_imported_private_key_signs(customer: Importer, spec: str) -> None:
     signature = customer.call("Sign", **members).signature
     customer.remove(key_id)
     assert customer.call("GetPublicKey", key_id=key_id).public_key == public
-    with refused("KMSInvalidStateException"):
+    with expect_service_error("KMSInvalidStateException"):
         customer.call("Verify", signature=signature, **members)
-    with refused("IncorrectKeyMaterialException"):
+    with expect_service_error("IncorrectKeyMaterialException"):
         customer.put(key_id, encode_pkcs8(other), HYBRID_256, **NO_EXPIRATION)
     customer.put(key_id, encode_pkcs8(private), HYBRID_256, **NO_EXPIRATION)
     assert customer.call("Verify", signature=signature, **members).signature_valid
@@ -673,9 +682,11 @@ def test_private_keys_of_another_spec_are_refused(customer: Importer, wrong: str
         "another curve": encode_pkcs8(p384),
         "text": b"-----BEGIN PRIVATE KEY-----",
     }[wrong]
-    with refused("IncorrectKeyMaterialException", "The key material is not valid for key spec ECC_NIST_P256."):
+    with expect_service_error(
+        "IncorrectKeyMaterialException", "The key material is not valid for key spec ECC_NIST_P256."
+    ):
         customer.put(key_id, material, HYBRID_256, **NO_EXPIRATION)
-    assert customer.state(key_id) == "PendingImport"
+    assert customer.get_key_state(key_id) == "PendingImport"
 
 
 @pytest.mark.parametrize(("spec", "wrapping"), [("ECC_NIST_P256", "RSA_2048"), ("ECC_NIST_P521", "RSA_3072")])

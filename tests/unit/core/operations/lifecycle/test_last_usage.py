@@ -12,7 +12,14 @@ from keystead.core.protocols.aws_json.shapes import KeyLastUsageTrackingOperatio
 from keystead.core.request_ids import derive_event_id, format_request_id
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    REGION,
+    START_TIME_MS,
+    SimulatedService,
+    expect_service_error,
+)
 
 
 @pytest.fixture
@@ -27,7 +34,7 @@ def key_id(service: SimulatedService) -> KeyId:
     return service.create()
 
 
-def last(service: SimulatedService, key_id: KeyId) -> tuple[str | None, float | None]:
+def get_reported_usage(service: SimulatedService, key_id: KeyId) -> tuple[str | None, float | None]:
     """Return the reported operation and time."""
     told = service.call("GetKeyLastUsage", key_id=key_id).key_last_usage
     return told.operation, told.timestamp
@@ -39,17 +46,17 @@ def test_an_unused_key_has_an_empty_last_usage(service: SimulatedService, key_id
     answer = service.call("GetKeyLastUsage", key_id=key_id)
     assert answer.key_id == key_id
     assert answer.tracking_start_date == answer.key_creation_date == START_TIME_MS / 1000
-    assert last(service, key_id) == (None, None)
+    assert get_reported_usage(service, key_id) == (None, None)
 
 
 def test_the_last_use_is_reported(service: SimulatedService, key_id: KeyId) -> None:
     """With operation and time, whoever the caller was."""
     service.clock += DAY_MS
     ciphertext = service.encrypt(key_id)
-    assert last(service, key_id) == ("Encrypt", service.clock / 1000)
+    assert get_reported_usage(service, key_id) == ("Encrypt", service.clock / 1000)
     service.clock += DAY_MS
     service.decrypt(ciphertext)
-    assert last(service, key_id) == ("Decrypt", service.clock / 1000)
+    assert get_reported_usage(service, key_id) == ("Decrypt", service.clock / 1000)
 
 
 def test_the_last_use_has_request_id_and_event_id(service: SimulatedService, key_id: KeyId) -> None:
@@ -67,15 +74,15 @@ def test_uses_are_recorded_once_an_hour(service: SimulatedService, key_id: KeyId
     """So frequent use does not cause frequent writes."""
     service.clock += DAY_MS
     service.encrypt(key_id)
-    noted, generation = service.clock, service.key_metadata(key_id).generation
+    noted, generation = service.clock, service.read_key_metadata(key_id).generation
     service.clock += LAST_USED_RESOLUTION_MS - 1
     service.call("GenerateDataKey", key_id=key_id, key_spec="AES_256")
-    assert last(service, key_id) == ("Encrypt", noted / 1000)
-    assert service.key_metadata(key_id).generation == generation
+    assert get_reported_usage(service, key_id) == ("Encrypt", noted / 1000)
+    assert service.read_key_metadata(key_id).generation == generation
     service.clock += 1
     service.call("GenerateDataKey", key_id=key_id, key_spec="AES_256")
-    assert last(service, key_id) == ("GenerateDataKey", service.clock / 1000)
-    assert service.key_metadata(key_id).generation == generation + 1
+    assert get_reported_usage(service, key_id) == ("GenerateDataKey", service.clock / 1000)
+    assert service.read_key_metadata(key_id).generation == generation + 1
 
 
 def test_reencrypt_is_a_use_of_both_keys(service: SimulatedService, key_id: KeyId) -> None:
@@ -84,10 +91,12 @@ def test_reencrypt_is_a_use_of_both_keys(service: SimulatedService, key_id: KeyI
     ciphertext = service.encrypt(key_id)
     service.clock += DAY_MS
     moved = service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=other).ciphertext_blob
-    assert last(service, key_id) == last(service, other) == ("ReEncrypt", service.clock / 1000)
+    assert (
+        get_reported_usage(service, key_id) == get_reported_usage(service, other) == ("ReEncrypt", service.clock / 1000)
+    )
     service.clock += DAY_MS
     service.call("ReEncrypt", ciphertext_blob=moved, destination_key_id=other)
-    assert last(service, other) == ("ReEncrypt", service.clock / 1000)
+    assert get_reported_usage(service, other) == ("ReEncrypt", service.clock / 1000)
 
 
 @pytest.mark.parametrize(
@@ -106,21 +115,21 @@ def test_only_successful_uses_are_recorded(
     """Reads, changes and dry runs are not."""
     service.clock += DAY_MS
     if members.get("dry_run"):
-        with refused("DryRunOperationException"):
+        with expect_service_error("DryRunOperationException"):
             service.call(operation, key_id=key_id, **members)
     else:
         service.call(operation, key_id=key_id, **members)
-    assert last(service, key_id) == (None, None)
+    assert get_reported_usage(service, key_id) == (None, None)
 
 
 def test_a_failed_use_is_not_recorded(service: SimulatedService, key_id: KeyId) -> None:
     """Such as decryption with a wrong encryption context."""
     ciphertext = service.encrypt(key_id)
-    noted = last(service, key_id)
+    noted = get_reported_usage(service, key_id)
     service.clock += DAY_MS
     with pytest.raises(ServiceError, match="InvalidCiphertext"):
         service.decrypt(ciphertext, encryption_context={"other": "context"})
-    assert last(service, key_id) == noted
+    assert get_reported_usage(service, key_id) == noted
 
 
 def test_every_tracked_operation_exists() -> None:
@@ -134,7 +143,7 @@ def test_last_usage_needs_a_permission_in_the_keys_account(service: SimulatedSer
     """Callers of other accounts are refused."""
     service.call("GetKeyLastUsage", key_id=key_id)
     assert service.authorizer.permissions[-1][0] == "kms:GetKeyLastUsage"
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.call("GetKeyLastUsage", OTHER_ACCOUNT, key_id=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}")
 
 

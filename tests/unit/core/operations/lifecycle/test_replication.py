@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulators.operations import SimulatedService, refused
+from tests.simulators.operations import SimulatedService, expect_service_error
 
 
 @pytest.mark.parametrize(
@@ -13,6 +13,6 @@ def test_unsupported_replications_are_refused(*, multi_region: bool, words: str)
     """To an unknown region, or of a single-Region key. The offer is not recorded."""
     service = SimulatedService()
     key_id = service.create(multi_region=multi_region)
-    with refused("UnsupportedOperationException", words.format(service.key_metadata(key_id).arn)):
+    with expect_service_error("UnsupportedOperationException", words.format(service.read_key_metadata(key_id).arn)):
         service.call("ReplicateKey", key_id=key_id, replica_region="us-west-2")
-    assert service.key_metadata(key_id).generation == 1
+    assert service.read_key_metadata(key_id).generation == 1

@@ -6,7 +6,7 @@ import pytest
 from keystead.core.keys.record import KeyRecord
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.identifiers import KeyId
-from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, expect_service_error
 
 
 @pytest.fixture
@@ -23,9 +23,9 @@ def key_id(service: SimulatedService) -> KeyId:
 
 def test_rotation_adds_a_version_under_the_same_id(service: SimulatedService, key_id: KeyId) -> None:
     """The first version and everything else about the key stay unchanged."""
-    before, record = service.key_metadata(key_id), service.records[key_id]
+    before, record = service.read_key_metadata(key_id), service.records[key_id]
     assert service.call("RotateKeyOnDemand", key_id=key_id).key_id == before.arn
-    after = service.key_metadata(key_id)
+    after = service.read_key_metadata(key_id)
     assert [version.number for version in after.versions] == [1, 2]
     assert after.versions[0] == before.versions[0]
     assert service.records[key_id].tokens[1] == record.tokens[1]
@@ -39,7 +39,7 @@ def test_every_earlier_version_still_decrypts(service: SimulatedService, key_id:
     for _ in range(4):
         ciphertexts.append(service.encrypt(key_id))
         service.call("RotateKeyOnDemand", key_id=key_id)
-    for version, ciphertext in zip(service.key_metadata(key_id).versions, ciphertexts, strict=False):
+    for version, ciphertext in zip(service.read_key_metadata(key_id).versions, ciphertexts, strict=False):
         answer = service.call("Decrypt", ciphertext_blob=ciphertext)
         assert answer.plaintext == b"attack at dawn"
         assert answer.key_material_id == version.material_id.hex()
@@ -74,9 +74,9 @@ def test_versions_have_different_material(service: SimulatedService, key_id: Key
     service.call("RotateKeyOnDemand", key_id=key_id)
     new = CiphertextBlob.decode(service.encrypt(key_id))
     assert len(set(service.vault.materials)) == 2
-    assert len({version.material_id for version in service.key_metadata(key_id).versions}) == 2
+    assert len({version.material_id for version in service.read_key_metadata(key_id).versions}) == 2
     for blob, other in ((old, 2), (new, 1)):
-        with refused("InvalidCiphertextException", None):
+        with expect_service_error("InvalidCiphertextException", None):
             service.decrypt(CiphertextBlob(blob.key_id, other, blob.nonce, blob.sealed).encode())
 
 
@@ -86,9 +86,9 @@ def test_a_key_can_be_rotated_on_demand_25_times(service: SimulatedService, key_
         service.call("RotateKeyOnDemand", key_id=key_id)
     message = (
         "The on-demand rotations limit has been reached for the given keyId. "
-        f"No more on-demand rotations can be performed for this key: {service.key_metadata(key_id).arn}"
+        f"No more on-demand rotations can be performed for this key: {service.read_key_metadata(key_id).arn}"
     )
-    with refused("LimitExceededException", message):
+    with expect_service_error("LimitExceededException", message):
         service.call("RotateKeyOnDemand", key_id=key_id)
 
 
@@ -97,7 +97,7 @@ def test_rotations_are_listed_oldest_first(service: SimulatedService, key_id: Ke
     for day in (1, 2):
         service.clock = START_TIME_MS + day
         service.call("RotateKeyOnDemand", key_id=key_id)
-    first, second, third = service.key_metadata(key_id).versions
+    first, second, third = service.read_key_metadata(key_id).versions
     answer = service.call("ListKeyRotations", key_id=key_id)
     assert (answer.truncated, answer.next_marker) == (False, None)
     assert [
@@ -125,4 +125,4 @@ def test_automatic_rotation_is_off_by_default(service: SimulatedService, key_id:
     """GetKeyRotationStatus reports it."""
     answer = service.call("GetKeyRotationStatus", key_id=key_id)
     assert answer.list_present_members() == ("key_rotation_enabled", "key_id")
-    assert (answer.key_id, answer.key_rotation_enabled) == (service.key_metadata(key_id).arn, False)
+    assert (answer.key_id, answer.key_rotation_enabled) == (service.read_key_metadata(key_id).arn, False)

@@ -19,7 +19,14 @@ from keystead.core.protocols.aws_json.extension import (
 from keystead.errors import RecordError
 from keystead.identifiers import DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    REGION,
+    START_TIME_MS,
+    SimulatedService,
+    expect_service_error,
+)
 
 
 @pytest.fixture
@@ -41,18 +48,18 @@ def shred(service: SimulatedService, key_id: str) -> Any:
     return service.call(SHRED_KEY_OPERATION, key_id=key_id)
 
 
-def described(service: SimulatedService, key_id: str) -> Any:
+def get_shredding_progress(service: SimulatedService, key_id: str) -> Any:
     """Return the progress of shredding."""
     return service.call(DESCRIBE_SHREDDING_OPERATION, key_id=key_id)
 
 
-def retired(domain: DomainState) -> DomainState:
+def make_state_with_retired_key(domain: DomainState) -> DomainState:
     """Return the domain with its domain key retired."""
     (entry,) = domain.domain_keys
     return replace(domain, version=3, domain_keys=(replace(entry, status=DomainKeyStatus.RETIRED),))
 
 
-def dropped(domain: DomainState, fate: SealingKeyStatus = SealingKeyStatus.RENEWED) -> DomainState:
+def make_state_with_dropped_key(domain: DomainState, fate: SealingKeyStatus = SealingKeyStatus.RENEWED) -> DomainState:
     """Return the domain with its domain key dropped, and this fate of the sealing key that had it."""
     (entry,) = domain.domain_keys
     (holder,) = domain.holders
@@ -67,11 +74,11 @@ def test_a_key_is_shredded_by_an_api_call(service: SimulatedService, key_id: Key
     answer = shred(service, key_id)
     assert answer.shredding_status == "SHRED_PENDING"
     assert answer.key_id == f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}"
-    assert service.key_metadata(key_id).shredded == START_TIME_MS
+    assert service.read_key_metadata(key_id).shredded == START_TIME_MS
     assert service.authorizer.permissions[-1] == ("keystead:ShredKey", answer.key_id)
 
 
-USES: dict[str, dict[str, Any]] = {
+REQUESTS_BY_OPERATION: dict[str, dict[str, Any]] = {
     "CancelKeyDeletion": {},
     "DescribeKey": {},
     "DisableKey": {},
@@ -86,21 +93,21 @@ USES: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("operation", USES)
+@pytest.mark.parametrize("operation", REQUESTS_BY_OPERATION)
 def test_a_shredded_key_does_not_exist_for_any_other_operation(
     service: SimulatedService, key_id: KeyId, operation: str
 ) -> None:
     """From the response on."""
     shred(service, key_id)
-    with refused("NotFoundException", f"Key 'arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}' does not exist"):
-        service.call(operation, key_id=key_id, **USES[operation])
+    with expect_service_error("NotFoundException", f"Key 'arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}' does not exist"):
+        service.call(operation, key_id=key_id, **REQUESTS_BY_OPERATION[operation])
 
 
 def test_ciphertexts_of_a_shredded_key_do_not_decrypt(service: SimulatedService, key_id: KeyId) -> None:
     """The error is that for a ciphertext of an unknown key."""
     ciphertext = service.encrypt(key_id)
     shred(service, key_id)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.decrypt(ciphertext)
 
 
@@ -128,11 +135,11 @@ def test_shredding_again_changes_nothing(service: SimulatedService, key_id: KeyI
     assert service.result is not None
     assert service.result.change is not None
     assert [change.ends for change in service.result.change.keys] == [True]
-    metadata = service.key_metadata(key_id)
+    metadata = service.read_key_metadata(key_id)
     service.clock += 1_000
     assert shred(service, key_id) == first
     assert service.result.change is None
-    assert service.key_metadata(key_id) == metadata
+    assert service.read_key_metadata(key_id) == metadata
 
 
 @pytest.mark.parametrize("operation", ["DisableKey", "ScheduleKeyDeletion"])
@@ -140,18 +147,18 @@ def test_a_key_is_shredded_whatever_its_state(service: SimulatedService, key_id:
     """Including disabled keys and those pending deletion."""
     service.call(operation, key_id=key_id)
     shred(service, key_id)
-    assert described(service, key_id).shredding_status == "SHRED_PENDING"
+    assert get_shredding_progress(service, key_id).shredding_status == "SHRED_PENDING"
 
 
 def test_shredding_needs_its_own_permission(service: SimulatedService, key_id: KeyId) -> None:
     """It does not work across accounts."""
     service.authorizer.denied.add("keystead:ShredKey")
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         shred(service, key_id)
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.call(SHRED_KEY_OPERATION, OTHER_ACCOUNT, key_id=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}")
-    assert not service.key_metadata(key_id).shredded
-    with refused("NotFoundException"):
+    assert not service.read_key_metadata(key_id).shredded
+    with expect_service_error("NotFoundException"):
         shred(service, "12345678-1234-1234-1234-123456789012")
 
 
@@ -168,16 +175,16 @@ def test_shredding_is_complete_when_nobody_can_have_the_domain_key(
     service: SimulatedService, key_id: KeyId, fate: SealingKeyStatus, status: str
 ) -> None:
     """It is pending while the domain key is active or retired. Afterwards it depends on who held it."""
-    assert described(service, key_id).shredding_status == "NONE"
+    assert get_shredding_progress(service, key_id).shredding_status == "NONE"
     shred(service, key_id)
-    before = described(service, key_id)
+    before = get_shredding_progress(service, key_id)
     assert (before.shredding_status, before.materials[0].domain_key_status) == ("SHRED_PENDING", "ACTIVE")
-    service.domain = retired(service.domain)
-    during = described(service, key_id)
+    service.domain = make_state_with_retired_key(service.domain)
+    during = get_shredding_progress(service, key_id)
     assert (during.shredding_status, during.materials[0].domain_key_status) == ("SHRED_PENDING", "RETIRED")
     (entry,) = service.domain.domain_keys
-    service.domain = dropped(service.domain, fate)
-    after = described(service, key_id)
+    service.domain = make_state_with_dropped_key(service.domain, fate)
+    after = get_shredding_progress(service, key_id)
     assert after.shredding_status == status
     assert after.marked_date == START_TIME_MS / 1000
     assert after.domain_version == 4
@@ -191,11 +198,11 @@ def test_all_materials_of_a_key_are_reported(service: SimulatedService, key_id: 
     """A rotated key has several."""
     service.call("RotateKeyOnDemand", key_id=key_id)
     shred(service, key_id)
-    assert len(described(service, key_id).materials) == 2
+    assert len(get_shredding_progress(service, key_id).materials) == 2
     record = service.records[key_id]
     service.tamper = lambda records: (type(record)(record.head, {1: record.tokens[1]}, record.attachments),)
     with pytest.raises(RecordError):
-        described(service, key_id)
+        get_shredding_progress(service, key_id)
 
 
 def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_id: KeyId) -> None:
@@ -214,33 +221,33 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
     )
     record = service.records[key_id]
     moved = record.tokens[1][:2] + later.id + record.tokens[1][18:]
-    (version,) = service.key_metadata(key_id).versions
-    metadata = replace(service.key_metadata(key_id), versions=(replace(version, token=sha256(moved)),))
+    (version,) = service.read_key_metadata(key_id).versions
+    metadata = replace(service.read_key_metadata(key_id), versions=(replace(version, token=sha256(moved)),))
     service.records[key_id] = KeyRecord(
         service.vault.seal_metadata(encode_metadata(metadata)).head, {1: moved}, record.attachments
     )
     gone = DroppedKey(later.id, later.added_version, 9)
     renewed = replace(holder, fate=SealingKeyStatus.RENEWED, until=9)
     service.domain = replace(domain, version=9, dropped=(gone,), holders=(other, renewed))
-    first = described(service, key_id)
+    first = get_shredding_progress(service, key_id)
     assert (first.shredding_status, first.awaited_domain_keys) == ("SHRED_PENDING", [entry.id.hex()])
     assert first.materials[0].domain_key_status == "DROPPED"
     both = (gone, DroppedKey(entry.id, entry.added_version, 10))
     service.domain = replace(domain, version=10, domain_keys=(), dropped=both, holders=(other, renewed))
-    assert described(service, key_id).shredding_status == "SHRED_PENDING"
+    assert get_shredding_progress(service, key_id).shredding_status == "SHRED_PENDING"
     service.domain = replace(service.domain, holders=(replace(other, fate=SealingKeyStatus.DESTROYED), renewed))
-    assert described(service, key_id).shredding_status == "SHRED_COMPLETE"
+    assert get_shredding_progress(service, key_id).shredding_status == "SHRED_COMPLETE"
 
 
-@pytest.mark.parametrize("operation", USES)
+@pytest.mark.parametrize("operation", REQUESTS_BY_OPERATION)
 def test_a_key_whose_deletion_is_due_does_not_exist(service: SimulatedService, key_id: KeyId, operation: str) -> None:
     """From the exact millisecond in its metadata, whenever it is marked."""
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
-    service.clock = service.key_metadata(key_id).deletion - 1
+    service.clock = service.read_key_metadata(key_id).deletion - 1
     assert service.call("DescribeKey", key_id=key_id).key_metadata.key_state == "PendingDeletion"
     service.clock += 1
-    with refused("NotFoundException"):
-        service.call(operation, key_id=key_id, **USES[operation])
+    with expect_service_error("NotFoundException"):
+        service.call(operation, key_id=key_id, **REQUESTS_BY_OPERATION[operation])
     assert service.call("ListKeys").keys == []
     assert service.call("ListAliases").aliases == []
 
@@ -250,7 +257,7 @@ def test_records_with_an_unknown_domain_key_are_refused(service: SimulatedServic
     shred(service, key_id)
     service.domain = replace(service.domain, domain_keys=())
     with pytest.raises(RecordError, match="never had"):
-        described(service, key_id)
+        get_shredding_progress(service, key_id)
 
 
 def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService, key_id: KeyId) -> None:
@@ -259,12 +266,12 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
     (entry,) = service.domain.domain_keys
     earlier, (version,) = (
         DomainKeyEntry(bytes(16), bytes(32), entry.added_version - 1),
-        service.key_metadata(key_id).versions,
+        service.read_key_metadata(key_id).versions,
     )
     resting = {version.number: DomainKeyId(earlier.id)}
     with pytest.raises(RecordError, match="older than the one that first encrypted it"):
         compute_shredding_progress(
-            service.key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
+            service.read_key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
         )
 
 
@@ -282,9 +289,9 @@ def test_a_rule_shreds_a_key_by_age(service: SimulatedService, key_id: KeyId) ->
     ciphertext = service.encrypt(key_id)
     service.decrypt(ciphertext, key_id=key_id)
     service.clock += 1
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         service.encrypt(key_id)
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         service.decrypt(ciphertext, key_id=key_id)
     assert service.call("ListKeys").keys == []
 
@@ -299,7 +306,7 @@ def test_a_rule_shreds_an_unused_key(service: SimulatedService, key_id: KeyId) -
     service.clock += 30 * DAY_MS
     assert service.call("DescribeKey", key_id=key_id).key_metadata.enabled
     service.clock += 1
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         service.call("DescribeKey", key_id=key_id)
 
 
@@ -311,32 +318,32 @@ def test_a_primary_key_with_replicas_cannot_be_shredded(
 ) -> None:
     """The replicas would have no primary key."""
     key_id = service.create(multi_region=True)
-    record, metadata = service.records[key_id], service.key_metadata(key_id)
+    record, metadata = service.records[key_id], service.read_key_metadata(key_id)
     assert metadata.multi_region is not None
     metadata = replace(metadata, multi_region=replace(metadata.multi_region, replicas=(Region("us-west-2"),)))
     service.records[key_id] = KeyRecord(
         service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
-    with refused("KMSInvalidStateException", f"{metadata.arn} has replica keys."):
+    with expect_service_error("KMSInvalidStateException", f"{metadata.arn} has replica keys."):
         service.call(operation, key_id=key_id, **members)
 
 
 def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService, key_id: KeyId) -> None:
     """Deleting it needs the permission to cancel a deletion."""
     put_rule(service, key_id, age_in_days=400, unused_in_days=50)
-    told = described(service, key_id)
+    told = get_shredding_progress(service, key_id)
     assert (told.shredding_status, told.rule.age_in_days, told.rule.unused_in_days) == ("NONE", 400, 50)
     assert (told.rule.put_date, told.due_date) == (
         START_TIME_MS / 1000,
         (START_TIME_MS + 50 * DAY_MS + LAST_USED_RESOLUTION_MS) / 1000,
     )
     put_rule(service, key_id, unused_in_days=50)
-    assert described(service, key_id).rule.age_in_days is None
+    assert get_shredding_progress(service, key_id).rule.age_in_days is None
     put_rule(service, key_id, age_in_days=500)
-    assert described(service, key_id).rule.unused_in_days is None
+    assert get_shredding_progress(service, key_id).rule.unused_in_days is None
     assert service.call(DELETE_SHREDDING_RULE_OPERATION, key_id=key_id).key_id == told.key_id
     assert service.authorizer.permissions[-1] == ("kms:CancelKeyDeletion", told.key_id)
-    after = described(service, key_id)
+    after = get_shredding_progress(service, key_id)
     assert (after.rule, after.due_date) == (None, None)
     service.clock += 600 * DAY_MS
     service.encrypt(key_id)
@@ -355,16 +362,16 @@ def test_a_rule_needs_a_condition_and_a_week(
 ) -> None:
     """So there is time to notice a mistake."""
     service.clock += 90 * DAY_MS
-    with refused("ValidationException", f"1 validation error detected: {said}"):
+    with expect_service_error("ValidationException", f"1 validation error detected: {said}"):
         put_rule(service, key_id, **members)
-    assert service.key_metadata(key_id).rule is None
+    assert service.read_key_metadata(key_id).rule is None
     put_rule(service, key_id, age_in_days=97)
 
 
 def test_a_rule_needs_the_permission_to_shred(service: SimulatedService, key_id: KeyId) -> None:
     """Because it shreds the key."""
     service.authorizer.denied.add("keystead:ShredKey")
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         put_rule(service, key_id, age_in_days=90)
 
 
@@ -372,16 +379,16 @@ def test_an_earlier_deletion_takes_precedence_over_a_rule(service: SimulatedServ
     """If the deletion is cancelled, the rule is still in force."""
     put_rule(service, key_id, age_in_days=90)
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
-    assert described(service, key_id).due_date == (START_TIME_MS + 7 * DAY_MS) / 1000
+    assert get_shredding_progress(service, key_id).due_date == (START_TIME_MS + 7 * DAY_MS) / 1000
     service.call("CancelKeyDeletion", key_id=key_id)
-    assert described(service, key_id).due_date == (START_TIME_MS + 90 * DAY_MS) / 1000
+    assert get_shredding_progress(service, key_id).due_date == (START_TIME_MS + 90 * DAY_MS) / 1000
 
 
 def test_a_shredded_key_has_no_rule(service: SimulatedService, key_id: KeyId) -> None:
     """PutShreddingRule refuses it as well."""
     put_rule(service, key_id, age_in_days=90)
     shred(service, key_id)
-    assert described(service, key_id).rule is None
+    assert get_shredding_progress(service, key_id).rule is None
     for operation in (PUT_SHREDDING_RULE_OPERATION, DELETE_SHREDDING_RULE_OPERATION):
-        with refused("NotFoundException"):
+        with expect_service_error("NotFoundException"):
             service.call(operation, key_id=key_id)

@@ -3,9 +3,9 @@
 import pytest
 
 from keystead.identifiers import KeyId
-from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, expect_service_error
 
-DAY = 86_400
+ONE_DAY_SECONDS = 86_400
 
 
 @pytest.fixture
@@ -27,9 +27,9 @@ def test_a_disabled_key_cannot_be_used_until_it_is_enabled(service: SimulatedSer
     told = service.call("DescribeKey", key_id=key_id).key_metadata
     assert (told.enabled, told.key_state) == (False, "Disabled")
     message = f"{told.arn} is disabled."
-    with refused("DisabledException", message):
+    with expect_service_error("DisabledException", message):
         service.encrypt(key_id)
-    with refused("DisabledException", message):
+    with expect_service_error("DisabledException", message):
         service.decrypt(ciphertext)
     assert service.call("EnableKey", key_id=key_id) is None
     assert service.decrypt(ciphertext) == b"attack at dawn"
@@ -40,32 +40,32 @@ def test_enabling_an_enabled_key_succeeds_and_records_the_proof(service: Simulat
     service.call("EnableKey", key_id=key_id)
     for operation, state in (("DisableKey", "Disabled"), ("DisableKey", "Disabled"), ("EnableKey", "Enabled")):
         service.call(operation, key_id=key_id)
-        assert service.key_metadata(key_id).state == state
-    assert service.key_metadata(key_id).generation == 5
-    assert len(service.key_metadata(key_id).recent) == 5
+        assert service.read_key_metadata(key_id).state == state
+    assert service.read_key_metadata(key_id).generation == 5
+    assert len(service.read_key_metadata(key_id).recent) == 5
 
 
 @pytest.mark.parametrize(("asked", "days"), [(None, 30), (7, 7), (30, 30)])
 def test_deletion_has_a_waiting_period(service: SimulatedService, key_id: KeyId, asked: int | None, days: int) -> None:
     """The response has the date. The key cannot be used from now on."""
     answer = service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=asked)
-    due = START_TIME_MS / 1000 + days * DAY
+    due = START_TIME_MS / 1000 + days * ONE_DAY_SECONDS
     told = service.call("DescribeKey", key_id=key_id).key_metadata
     assert (answer.key_id, answer.deletion_date) == (told.arn, due)
     assert (answer.key_state, answer.pending_window_in_days) == ("PendingDeletion", days)
     assert (told.key_state, told.enabled, told.deletion_date) == ("PendingDeletion", False, due)
     assert told.pending_deletion_window_in_days is None
     pending = f"{told.arn} is pending deletion."
-    with refused("KMSInvalidStateException", pending):
+    with expect_service_error("KMSInvalidStateException", pending):
         service.encrypt(key_id)
-    with refused("KMSInvalidStateException", pending):
+    with expect_service_error("KMSInvalidStateException", pending):
         service.call("ScheduleKeyDeletion", key_id=key_id)
 
 
 @pytest.mark.parametrize("days", [1, 6, 31, 365])
 def test_waiting_periods_outside_the_limits_are_refused(service: SimulatedService, key_id: KeyId, days: int) -> None:
     """With another message than for constraints of the model."""
-    with refused("ValidationException", "PendingWindowInDays must be between 7 and 30"):
+    with expect_service_error("ValidationException", "PendingWindowInDays must be between 7 and 30"):
         service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=days)
 
 
@@ -73,12 +73,12 @@ def test_cancelling_a_deletion_leaves_the_key_disabled(service: SimulatedService
     """Whatever its state was before. Its ciphertexts still decrypt."""
     ciphertext = service.encrypt(key_id)
     service.call("ScheduleKeyDeletion", key_id=key_id)
-    assert service.call("CancelKeyDeletion", key_id=key_id).key_id == service.key_metadata(key_id).arn
+    assert service.call("CancelKeyDeletion", key_id=key_id).key_id == service.read_key_metadata(key_id).arn
     told = service.call("DescribeKey", key_id=key_id).key_metadata
     assert (told.key_state, told.deletion_date) == ("Disabled", None)
     service.call("EnableKey", key_id=key_id)
     assert service.decrypt(ciphertext) == b"attack at dawn"
-    with refused("KMSInvalidStateException", f"{told.arn} is not pending deletion."):
+    with expect_service_error("KMSInvalidStateException", f"{told.arn} is not pending deletion."):
         service.call("CancelKeyDeletion", key_id=key_id)
 
 
@@ -91,7 +91,7 @@ def test_a_description_is_replaced(service: SimulatedService, key_id: KeyId) -> 
 
 def test_every_change_increments_the_generation(service: SimulatedService, key_id: KeyId) -> None:
     """Metadata records have a generation from the start."""
-    assert service.key_metadata(key_id).generation == 1
+    assert service.read_key_metadata(key_id).generation == 1
     for generation in (2, 3, 4):
         service.call("UpdateKeyDescription", key_id=key_id, description=str(generation))
-        assert service.key_metadata(key_id).generation == generation
+        assert service.read_key_metadata(key_id).generation == generation

@@ -15,12 +15,18 @@ from keystead.core.protocols.aws_json.extension import (
     ItemToEncrypt,
 )
 from keystead.errors import AliasMoved, RecordError
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedAuthorizer, SimulatedService, refused
+from tests.simulators.operations import (
+    ACCOUNT,
+    OTHER_ACCOUNT,
+    SimulatedAuthorizer,
+    SimulatedService,
+    expect_service_error,
+)
 
 BLUE, RED = {"colour": "blue"}, {"colour": "red"}
 
 
-class ByColour(SimulatedAuthorizer):
+class DenyRedAuthorizer(SimulatedAuthorizer):
     """Allows nothing red."""
 
     def authorize(self, context: Any, access: Any) -> None:
@@ -41,11 +47,11 @@ def encrypt(service: SimulatedService, key_id: str, *items: tuple[bytes, dict[st
     return service.call(ENCRYPT_BATCH_OPERATION, of.get("account", ACCOUNT), key_id=key_id, items=listed)
 
 
-def test_single_requests_open_what_a_batch_encrypted_and_the_reverse(service: SimulatedService) -> None:
+def test_ciphertexts_of_batches_and_single_requests_are_interchangeable(service: SimulatedService) -> None:
     """In the order of the items, and after a rotation too."""
     key_id = service.create()
     done = encrypt(service, key_id, (b"one", None), (b"two", BLUE))
-    assert done.key_id == service.key_metadata(key_id).arn
+    assert done.key_id == service.read_key_metadata(key_id).arn
     first, second = (bytes(item.ciphertext_blob) for item in done.items)
     assert (service.decrypt(first), service.decrypt(second, encryption_context=BLUE)) == (b"one", b"two")
     service.call("RotateKeyOnDemand", key_id=key_id)
@@ -55,7 +61,7 @@ def test_single_requests_open_what_a_batch_encrypted_and_the_reverse(service: Si
     ]
     opened = service.call(DECRYPT_BATCH_OPERATION, key_id=key_id, items=items)
     assert [bytes(item.plaintext) for item in opened.items] == [b"two", b"three"]
-    items[0] = replace(items[0], key_id=service.key_metadata(key_id).arn)  # the same key, named in another way
+    items[0] = replace(items[0], key_id=service.read_key_metadata(key_id).arn)  # the same key, named in another way
     opened = service.call(DECRYPT_BATCH_OPERATION, items=items)
     assert [bytes(item.plaintext) for item in opened.items] == [b"two", b"three"]
 
@@ -95,7 +101,7 @@ def test_each_item_may_be_for_another_key(service: SimulatedService) -> None:
     """A ciphertext tells its key. Items for a key that does not exist, or for none, fail alone."""
     keys = [service.create() for _ in range(3)]
     items = [ItemToEncrypt(plaintext=b"x", key_id=key) for key in (*keys[1:], "alias/nothing", None)]
-    arns = [service.key_metadata(key).arn for key in keys]
+    arns = [service.read_key_metadata(key).arn for key in keys]
     done = service.call(
         ENCRYPT_BATCH_OPERATION, key_id=keys[0], items=[*items, ItemToEncrypt(plaintext=b"x", key_id=arns[0])]
     )
@@ -115,7 +121,7 @@ def test_a_batch_names_up_to_64_keys(service: SimulatedService) -> None:
     assert {one.error_code for one in service.call(ENCRYPT_BATCH_OPERATION, items=items[1:]).items} == {
         "NotFoundException"
     }
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         service.call(ENCRYPT_BATCH_OPERATION, items=items)
 
 
@@ -132,7 +138,7 @@ def test_records_of_keys_that_no_item_names_are_refused(service: SimulatedServic
 
 def test_policies_decide_on_each_item(service: SimulatedService) -> None:
     """With its own encryption context, and by the permission of the single operation."""
-    service.authorizer = ByColour()
+    service.authorizer = DenyRedAuthorizer()
     key_id = service.create()
     service.authorizer.asked.clear()
     done = encrypt(service, key_id, (b"x", BLUE), (b"x", RED), (b"x", None))
@@ -140,7 +146,7 @@ def test_policies_decide_on_each_item(service: SimulatedService) -> None:
     assert {action for action, _ in service.authorizer.permissions} == {"kms:Encrypt"}
 
 
-def test_a_malformed_ciphertext_hides_no_other_of_its_key(service: SimulatedService) -> None:
+def test_a_malformed_ciphertext_does_not_affect_others_under_the_same_key(service: SimulatedService) -> None:
     """Although both begin with the same header, whichever comes first."""
     sealed = service.encrypt(service.create())
     cut = ItemToDecrypt(ciphertext_blob=sealed[:30])
@@ -161,7 +167,7 @@ def test_a_caller_without_permission_learns_nothing_of_the_key(service: Simulate
     service.authorizer.denied.add("kms:Encrypt")
     done = encrypt(service, "alias/a", (b"x", None))
     assert (done.key_id, done.items[0].error_code) == (None, "AccessDeniedException")
-    arn = service.key_metadata(key_id).arn
+    arn = service.read_key_metadata(key_id).arn
     assert encrypt(service, arn, (b"x", None), account=OTHER_ACCOUNT).items[0].error_code == "AccessDeniedException"
 
 
@@ -171,13 +177,13 @@ def test_a_batch_counts_as_a_use_of_the_key(service: SimulatedService) -> None:
     service.clock += 86_400_000
     service.authorizer.denied.add("kms:Encrypt")
     encrypt(service, key_id, (b"x", None))
-    assert service.key_metadata(key_id).used_by is None
+    assert service.read_key_metadata(key_id).used_by is None
     service.authorizer.denied.clear()
     encrypt(service, key_id, (b"x", None), (b"x", None))
     assert service.call("GetKeyLastUsage", key_id=key_id).key_last_usage.operation == "Encrypt"
 
 
-def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_are_wiped_if_the_batch_is_aborted(service: SimulatedService, monkeypatch: pytest.MonkeyPatch) -> None:
     """As with a damaged record, which fails the whole request."""
     key_id = service.create()
     made = []
@@ -210,5 +216,5 @@ def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, mo
 )
 def test_invalid_batches_are_refused_whole(items: str, code: str) -> None:
     """Before anything is encrypted."""
-    with refused(code):
+    with expect_service_error(code):
         decode_request(ENCRYPT_BATCH_OPERATION, f'{{"KeyId":"alias/a","Items":{items}}}'.encode())

@@ -7,10 +7,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from keystead.core.keys.record import KeyRecord
 from keystead.errors import RecordError
-from tests.simulators.operations import SimulatedService, refused
+from tests.simulators.operations import SimulatedService, expect_service_error
 
-EITHER = "Please specify either number of bytes or key spec."
-DATA_KEYS = ("GenerateDataKey", "GenerateDataKeyWithoutPlaintext")
+SIZE_OR_SPEC_MESSAGE = "Please specify either number of bytes or key spec."
+DATA_KEY_OPERATIONS = ("GenerateDataKey", "GenerateDataKeyWithoutPlaintext")
 SIZES = {
     "AES-128": ({"key_spec": "AES_128"}, 16),
     "AES-256": ({"key_spec": "AES_256"}, 32),
@@ -33,8 +33,8 @@ def test_a_data_key_has_plaintext_and_ciphertext(service: SimulatedService, memb
     assert answer.list_present_members() == ("ciphertext_blob", "plaintext", "key_id", "key_material_id")
     assert len(answer.plaintext) == size
     assert (answer.key_id, answer.key_material_id) == (
-        service.key_metadata(key_id).arn,
-        service.key_metadata(key_id).newest_version.material_id.hex(),
+        service.read_key_metadata(key_id).arn,
+        service.read_key_metadata(key_id).newest_version.material_id.hex(),
     )
     assert service.result is not None
     assert service.result.secrets == (answer.plaintext,)
@@ -65,20 +65,20 @@ def test_a_data_key_without_plaintext_can_be_decrypted_later(service: SimulatedS
     assert AESGCM(service.decrypt(key)).decrypt(bytes(12), sealed, None) == b"attack at dawn"
 
 
-@pytest.mark.parametrize("operation", DATA_KEYS)
+@pytest.mark.parametrize("operation", DATA_KEY_OPERATIONS)
 def test_exactly_one_size_is_required(service: SimulatedService, operation: str) -> None:
     """Either the key spec or the number of bytes."""
     key_id = service.create()
     wrong: tuple[dict[str, Any], ...] = ({}, {"key_spec": "AES_256", "number_of_bytes": 32})
     for members in wrong:
-        with refused("ValidationException", EITHER):
+        with expect_service_error("ValidationException", SIZE_OR_SPEC_MESSAGE):
             service.call(operation, key_id=key_id, **members)
 
 
-@pytest.mark.parametrize("operation", DATA_KEYS)
+@pytest.mark.parametrize("operation", DATA_KEY_OPERATIONS)
 def test_a_dry_run_returns_no_data_key(service: SimulatedService, operation: str) -> None:
     """It performs all checks."""
-    with refused("DryRunOperationException"):
+    with expect_service_error("DryRunOperationException"):
         service.call(operation, key_id=service.create(), key_spec="AES_256", dry_run=True)
 
 
@@ -94,13 +94,13 @@ def test_random_bytes_have_the_requested_size(service: SimulatedService, size: i
 
 def test_random_bytes_need_a_size_and_an_existing_key_store(service: SimulatedService) -> None:
     """There are no custom key stores in this service."""
-    with refused("ValidationException", "NumberOfBytes is required."):
+    with expect_service_error("ValidationException", "NumberOfBytes is required."):
         service.call("GenerateRandom")
-    with refused("CustomKeyStoreNotFoundException"):
+    with expect_service_error("CustomKeyStoreNotFoundException"):
         service.call("GenerateRandom", number_of_bytes=1, custom_key_store_id="cks-1")
 
 
-@pytest.mark.parametrize("operation", DATA_KEYS)
+@pytest.mark.parametrize("operation", DATA_KEY_OPERATIONS)
 def test_a_data_key_that_cannot_be_encrypted_is_wiped(
     service: SimulatedService, operation: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,12 +10,14 @@ from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, expect_service_error
 
 CONTEXT = {"department": "finance", "Department": "law", "": "empty name", "ключ": "значение"}
-INCORRECT_KEY = "The key ID in the request does not identify a CMK that can perform this operation."
-DRY_RUN = "The request would have succeeded, but the DryRun option is set."
-MISSING = "1 validation error detected: Value null at '%s' failed to satisfy constraint: Member must not be null"
+INCORRECT_KEY_MESSAGE = "The key ID in the request does not identify a CMK that can perform this operation."
+DRY_RUN_MESSAGE = "The request would have succeeded, but the DryRun option is set."
+MISSING_MEMBER_MESSAGE = (
+    "1 validation error detected: Value null at '%s' failed to satisfy constraint: Member must not be null"
+)
 
 
 @pytest.fixture
@@ -29,12 +31,12 @@ def test_decryption_does_not_need_the_key_id(service: SimulatedService) -> None:
     key_id = service.create()
     answer = service.call("Encrypt", key_id=key_id, plaintext=b"attack at dawn")
     assert answer.list_present_members() == ("ciphertext_blob", "key_id", "encryption_algorithm")
-    assert (answer.key_id, answer.encryption_algorithm) == (service.key_metadata(key_id).arn, "SYMMETRIC_DEFAULT")
+    assert (answer.key_id, answer.encryption_algorithm) == (service.read_key_metadata(key_id).arn, "SYMMETRIC_DEFAULT")
     opened = service.call("Decrypt", ciphertext_blob=answer.ciphertext_blob)
     assert opened.list_present_members() == ("key_id", "plaintext", "encryption_algorithm", "key_material_id")
     assert opened.plaintext == b"attack at dawn"
-    assert opened.key_id == service.key_metadata(key_id).arn
-    assert opened.key_material_id == service.key_metadata(key_id).newest_version.material_id.hex()
+    assert opened.key_id == service.read_key_metadata(key_id).arn
+    assert opened.key_material_id == service.read_key_metadata(key_id).newest_version.material_id.hex()
 
 
 @pytest.mark.parametrize(
@@ -73,7 +75,7 @@ def test_decryption_needs_the_same_encryption_context(service: SimulatedService)
         CONTEXT | {"department": "Finance"},
     )
     for other in others:
-        with refused("InvalidCiphertextException", None):
+        with expect_service_error("InvalidCiphertextException", None):
             service.decrypt(ciphertext, encryption_context=other)
 
 
@@ -84,12 +86,12 @@ def test_altered_ciphertexts_do_not_decrypt(service: SimulatedService) -> None:
         key_change = bytearray(ciphertext)
         key_change[place] ^= 1
         code = "AccessDeniedException" if 1 <= place < 18 else "InvalidCiphertextException"
-        with refused(code):
+        with expect_service_error(code):
             service.decrypt(bytes(key_change))
     for size in (1, 40, len(ciphertext) - 1):
-        with refused("InvalidCiphertextException", None):
+        with expect_service_error("InvalidCiphertextException", None):
             service.decrypt(ciphertext[:size])
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(ciphertext + b"\x00")
 
 
@@ -97,11 +99,11 @@ def test_a_key_id_must_match_the_ciphertext(service: SimulatedService) -> None:
     """Other keys and missing keys have different errors."""
     ciphertext = service.encrypt(service.create())
     for other in (service.create(), service.create(key_spec="HMAC_256", key_usage="GENERATE_VERIFY_MAC")):
-        with refused("IncorrectKeyException", INCORRECT_KEY):
+        with expect_service_error("IncorrectKeyException", INCORRECT_KEY_MESSAGE):
             service.decrypt(ciphertext, key_id=other)
-        with refused("IncorrectKeyException", INCORRECT_KEY):
+        with expect_service_error("IncorrectKeyException", INCORRECT_KEY_MESSAGE):
             service.call("ReEncrypt", ciphertext_blob=ciphertext, source_key_id=other, destination_key_id=other)
-    with refused("NotFoundException"):
+    with expect_service_error("NotFoundException"):
         service.decrypt(ciphertext, key_id="alias/none")
 
 
@@ -110,7 +112,7 @@ def test_ciphertexts_do_not_reveal_whether_their_key_exists(service: SimulatedSe
     key_id = service.create()
     ciphertext = service.encrypt(key_id)
     del service.records[key_id]
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.decrypt(ciphertext)
 
 
@@ -119,7 +121,7 @@ def test_ciphertexts_with_unknown_key_versions_are_refused(service: SimulatedSer
     key_id = service.create()
     blob = CiphertextBlob.decode(service.encrypt(key_id))
     forged = CiphertextBlob(blob.key_id, 2, blob.nonce, blob.sealed).encode()
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(forged)
 
 
@@ -129,11 +131,11 @@ def test_algorithms_of_other_keys_are_refused(service: SimulatedService) -> None
     ciphertext = service.encrypt(key_id, encryption_algorithm="SYMMETRIC_DEFAULT")
     message = "Algorithm RSAES_OAEP_SHA_256 is incompatible with key spec SYMMETRIC_DEFAULT."
     other: dict[str, Any] = {"encryption_algorithm": "RSAES_OAEP_SHA_256"}
-    with refused("InvalidKeyUsageException", message):
+    with expect_service_error("InvalidKeyUsageException", message):
         service.encrypt(key_id, **other)
-    with refused("InvalidKeyUsageException", message):
+    with expect_service_error("InvalidKeyUsageException", message):
         service.decrypt(ciphertext, **other)
-    with refused("InvalidKeyUsageException", message):
+    with expect_service_error("InvalidKeyUsageException", message):
         service.call(
             "ReEncrypt",
             ciphertext_blob=ciphertext,
@@ -147,7 +149,7 @@ def test_keys_of_other_usages_do_not_encrypt(service: SimulatedService) -> None:
     key_id, other = service.create(), service.create()
     ciphertext, foreign = service.encrypt(key_id), service.encrypt(other)
     record = service.records[key_id]
-    metadata = msgspec.structs.replace(service.key_metadata(key_id), usage="SIGN_VERIFY")
+    metadata = msgspec.structs.replace(service.read_key_metadata(key_id), usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
         service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
@@ -160,9 +162,9 @@ def test_keys_of_other_usages_do_not_encrypt(service: SimulatedService) -> None:
     }
     for operation, members in requests.items():
         message = f"{metadata.arn} key usage is SIGN_VERIFY which is not valid for {operation}."
-        with refused("InvalidKeyUsageException", message):
+        with expect_service_error("InvalidKeyUsageException", message):
             service.call(operation, **members)
-    with refused("InvalidKeyUsageException"):
+    with expect_service_error("InvalidKeyUsageException"):
         service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=other)
 
 
@@ -170,7 +172,7 @@ def test_an_encryption_context_has_a_maximum_size(service: SimulatedService) -> 
     """8,192 bytes of UTF-8."""
     key_id = service.create()
     service.encrypt(key_id, encryption_context={"k": "é" * 4095 + "x"})
-    with refused("ValidationException"):
+    with expect_service_error("ValidationException"):
         service.encrypt(key_id, encryption_context={"k": "é" * 4096})
 
 
@@ -198,16 +200,16 @@ def test_reencrypt_changes_key_and_encryption_context(service: SimulatedService)
     assert service.result is not None
     assert service.result.secrets == ()
     assert (answer.source_key_id, answer.key_id) == (
-        service.key_metadata(source).arn,
-        service.key_metadata(destination).arn,
+        service.read_key_metadata(source).arn,
+        service.read_key_metadata(destination).arn,
     )
     assert answer.source_encryption_algorithm == answer.destination_encryption_algorithm == "SYMMETRIC_DEFAULT"
-    assert answer.source_key_material_id == service.key_metadata(source).newest_version.material_id.hex()
-    assert answer.destination_key_material_id == service.key_metadata(destination).newest_version.material_id.hex()
+    assert answer.source_key_material_id == service.read_key_metadata(source).newest_version.material_id.hex()
+    assert answer.destination_key_material_id == service.read_key_metadata(destination).newest_version.material_id.hex()
     assert (
         service.decrypt(answer.ciphertext_blob, key_id=destination, encryption_context={"b": "2"}) == b"attack at dawn"
     )
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.decrypt(answer.ciphertext_blob, encryption_context={"a": "1"})
 
 
@@ -215,9 +217,11 @@ def test_reencrypt_works_across_accounts(service: SimulatedService) -> None:
     """If both key policies allow it."""
     source, destination = service.create(), service.create(OTHER_ACCOUNT)
     answer = service.call(
-        "ReEncrypt", ciphertext_blob=service.encrypt(source), destination_key_id=service.key_metadata(destination).arn
+        "ReEncrypt",
+        ciphertext_blob=service.encrypt(source),
+        destination_key_id=service.read_key_metadata(destination).arn,
     )
-    assert answer.key_id == service.key_metadata(destination).arn
+    assert answer.key_id == service.read_key_metadata(destination).arn
 
 
 def test_reencrypt_does_not_need_the_permission_to_decrypt(service: SimulatedService) -> None:
@@ -228,12 +232,12 @@ def test_reencrypt_does_not_need_the_permission_to_decrypt(service: SimulatedSer
     service.authorizer.asked.clear()
     service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=destination)
     assert service.authorizer.permissions == [
-        ("kms:ReEncryptFrom", service.key_metadata(source).arn),
-        ("kms:ReEncryptTo", service.key_metadata(destination).arn),
+        ("kms:ReEncryptFrom", service.read_key_metadata(source).arn),
+        ("kms:ReEncryptTo", service.read_key_metadata(destination).arn),
     ]
     for action in ("kms:ReEncryptFrom", "kms:ReEncryptTo"):
         service.authorizer.denied = {action}
-        with refused("AccessDeniedException"):
+        with expect_service_error("AccessDeniedException"):
             service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=destination)
 
 
@@ -243,7 +247,7 @@ def test_reencrypt_needs_both_keys_to_be_enabled(service: SimulatedService) -> N
     ciphertext = service.encrypt(source)
     for key_id in (source, destination):
         service.call("DisableKey", key_id=key_id)
-        with refused("DisabledException", f"{service.key_metadata(key_id).arn} is disabled."):
+        with expect_service_error("DisabledException", f"{service.read_key_metadata(key_id).arn} is disabled."):
             service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=destination)
         service.call("EnableKey", key_id=key_id)
 
@@ -253,13 +257,13 @@ def test_a_dry_run_succeeds_or_fails_as_the_request_would(service: SimulatedServ
     key_id = service.create()
     ciphertext = service.encrypt(key_id, encryption_context={"a": "1"})
     right: dict[str, Any] = {"ciphertext_blob": ciphertext, "encryption_context": {"a": "1"}, "dry_run": True}
-    with refused("DryRunOperationException", DRY_RUN):
+    with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
         service.encrypt(key_id, dry_run=True)
-    with refused("DryRunOperationException", DRY_RUN):
+    with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
         service.call("Decrypt", **right)
-    with refused("InvalidCiphertextException", None):
+    with expect_service_error("InvalidCiphertextException", None):
         service.call("Decrypt", **right | {"encryption_context": {}})
-    with refused("DryRunOperationException", DRY_RUN):
+    with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
         service.call(
             "ReEncrypt",
             ciphertext_blob=ciphertext,
@@ -268,7 +272,7 @@ def test_a_dry_run_succeeds_or_fails_as_the_request_would(service: SimulatedServ
             dry_run=True,
         )
     service.authorizer.denied = {"kms:Decrypt"}
-    with refused("AccessDeniedException"):
+    with expect_service_error("AccessDeniedException"):
         service.call("Decrypt", **right)
 
 
@@ -277,13 +281,13 @@ def test_a_dry_run_may_ignore_the_ciphertext(service: SimulatedService) -> None:
     key_id = service.create()
     ignoring: dict[str, Any] = {"key_id": key_id, "dry_run": True, "dry_run_modifiers": ["IGNORE_CIPHERTEXT"]}
     for members in (ignoring, ignoring | {"ciphertext_blob": b"no ciphertext"}):
-        with refused("DryRunOperationException", DRY_RUN):
+        with expect_service_error("DryRunOperationException", DRY_RUN_MESSAGE):
             service.call("Decrypt", **members)
     service.call("DisableKey", key_id=key_id)
-    with refused("DisabledException"):
+    with expect_service_error("DisabledException"):
         service.call("Decrypt", **ignoring)
     for wrong in (ignoring | {"dry_run": False}, ignoring | {"dry_run_modifiers": []}, {"key_id": key_id}):
-        with refused("ValidationException", MISSING % "ciphertextBlob"):
+        with expect_service_error("ValidationException", MISSING_MEMBER_MESSAGE % "ciphertextBlob"):
             service.call("Decrypt", **wrong)
 
 
@@ -292,9 +296,9 @@ def test_a_dry_run_that_ignores_the_ciphertext_needs_a_key_id(service: Simulated
     key_id = service.create()
     ignoring: dict[str, Any] = {"dry_run": True, "dry_run_modifiers": ["IGNORE_CIPHERTEXT"]}
     for members in (ignoring, ignoring | {"ciphertext_blob": service.encrypt(key_id)}):
-        with refused("ValidationException", MISSING % "keyId"):
+        with expect_service_error("ValidationException", MISSING_MEMBER_MESSAGE % "keyId"):
             service.call("Decrypt", **members)
-        with refused("ValidationException", MISSING % "sourceKeyId"):
+        with expect_service_error("ValidationException", MISSING_MEMBER_MESSAGE % "sourceKeyId"):
             service.call("ReEncrypt", destination_key_id=key_id, **members)
 
 
@@ -322,11 +326,11 @@ def test_unreturned_plaintexts_are_wiped(service: SimulatedService, monkeypatch:
     source, destination = service.create(), service.create()
     ciphertext = service.encrypt(source)
     service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=destination)
-    with refused("DryRunOperationException"):
+    with expect_service_error("DryRunOperationException"):
         service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=destination, dry_run=True)
-    with refused("DryRunOperationException"):
+    with expect_service_error("DryRunOperationException"):
         service.call("Decrypt", ciphertext_blob=ciphertext, dry_run=True)
-    with refused("ValidationException"):  # 190 bytes are the most that such a key encrypts
+    with expect_service_error("ValidationException"):  # 190 bytes are the most that such a key encrypts
         service.call(
             "ReEncrypt",
             ciphertext_blob=service.encrypt(source, plaintext=bytes(range(1, 192))),

@@ -15,33 +15,33 @@ from keystead.core.keys.specs import ALGORITHMS, SIGN_VERIFY
 from keystead.errors import RecordError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
-from tests.simulators.operations import SimulatedService, refused
+from tests.simulators.operations import SimulatedService, expect_service_error
 
 MESSAGE = b"pay 100 to Alice"
 PAIRS = [(spec, algorithm) for spec, row in ALGORITHMS.items() for algorithm in row.get(SIGN_VERIFY, ())]
-DIGESTING = [(spec, algorithm) for spec, algorithm in PAIRS if algorithm.startswith(("RSASSA", "ECDSA"))]
+DIGEST_ALGORITHM_PAIRS = [(spec, algorithm) for spec, algorithm in PAIRS if algorithm.startswith(("RSASSA", "ECDSA"))]
 HASHES = {"256": hashes.SHA256(), "384": hashes.SHA384(), "512": hashes.SHA512()}
 
 
 class Signers(SimulatedService):
     """A service with one signing key of each spec."""
 
-    def key(self, spec: str) -> KeyId:
+    def get_key(self, spec: str) -> KeyId:
         """Return the key with this spec."""
         for key_id in self.records:
-            metadata = self.key_metadata(key_id)
+            metadata = self.read_key_metadata(key_id)
             if (metadata.spec, metadata.usage) == (spec, SIGN_VERIFY):
                 return key_id
         return self.create(key_spec=spec, key_usage=SIGN_VERIFY)
 
     def sign(self, spec: str, algorithm: str, message: bytes = MESSAGE, **members: Any) -> bytes:
         """Sign."""
-        answer = self.call("Sign", key_id=self.key(spec), message=message, signing_algorithm=algorithm, **members)
+        answer = self.call("Sign", key_id=self.get_key(spec), message=message, signing_algorithm=algorithm, **members)
         return bytes(answer.signature)
 
-    def public(self, spec: str) -> Any:
+    def load_public_key(self, spec: str) -> Any:
         """Return the public key as an object of the library."""
-        return load_der_public_key(self.call("GetPublicKey", key_id=self.key(spec)).public_key)
+        return load_der_public_key(self.call("GetPublicKey", key_id=self.get_key(spec)).public_key)
 
 
 @pytest.fixture(scope="module")
@@ -69,45 +69,49 @@ def check(public: Any, algorithm: str, signature: bytes, message: bytes = MESSAG
 def test_signatures_verify_with_the_public_key(signers: Signers, spec: str, algorithm: str) -> None:
     """For every algorithm of every key spec, with the library and with Verify."""
     signature = signers.sign(spec, algorithm)
-    check(signers.public(spec), algorithm, signature)
+    check(signers.load_public_key(spec), algorithm, signature)
     answer = signers.call(
-        "Verify", key_id=signers.key(spec), message=MESSAGE, signature=signature, signing_algorithm=algorithm
+        "Verify", key_id=signers.get_key(spec), message=MESSAGE, signature=signature, signing_algorithm=algorithm
     )
     assert answer.list_present_members() == ("key_id", "signature_valid", "signing_algorithm")
-    assert (answer.key_id, answer.signature_valid) == (signers.key_metadata(signers.key(spec)).arn, True)
+    assert (answer.key_id, answer.signature_valid) == (signers.read_key_metadata(signers.get_key(spec)).arn, True)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("spec", "algorithm"), DIGESTING)
+@pytest.mark.parametrize(("spec", "algorithm"), DIGEST_ALGORITHM_PAIRS)
 def test_signing_a_digest_equals_signing_the_message(signers: Signers, spec: str, algorithm: str) -> None:
     """The digest must have the algorithm's length."""
     digest = hashlib.new(f"sha{algorithm[-3:]}", MESSAGE).digest()
-    check(signers.public(spec), algorithm, signers.sign(spec, algorithm, digest, message_type="DIGEST"))
+    check(signers.load_public_key(spec), algorithm, signers.sign(spec, algorithm, digest, message_type="DIGEST"))
     signature = signers.sign(spec, algorithm)
-    members: dict[str, Any] = {"key_id": signers.key(spec), "signing_algorithm": algorithm, "message_type": "DIGEST"}
+    members: dict[str, Any] = {
+        "key_id": signers.get_key(spec),
+        "signing_algorithm": algorithm,
+        "message_type": "DIGEST",
+    }
     assert signers.call("Verify", signature=signature, message=digest, **members).signature_valid
     for wrong in (digest[:-1], digest + b"\x00"):
         both: tuple[tuple[str, dict[str, Any]], ...] = (("Sign", {}), ("Verify", {"signature": signature}))
         for call, more in both:
-            with refused("ValidationException", f"Digest is invalid length for algorithm {algorithm}."):
+            with expect_service_error("ValidationException", f"Digest is invalid length for algorithm {algorithm}."):
                 signers.call(call, message=wrong, **members, **more)
 
 
 @pytest.mark.parametrize("spec", ["ML_DSA_44", "ML_DSA_65", "ML_DSA_87"])
 def test_signing_an_external_mu_equals_signing_the_message(signers: Signers, spec: str) -> None:
     """SHAKE-256 over the digest of the public key, an empty context and the message (FIPS 204)."""
-    public = signers.public(spec)
+    public = signers.load_public_key(spec)
     tr = hashlib.shake_256(public.public_bytes_raw()).digest(64)
     mu = hashlib.shake_256(tr + b"\x00\x00" + MESSAGE).digest(64)
     signature = signers.sign(spec, "ML_DSA_SHAKE_256", mu, message_type="EXTERNAL_MU")
     public.verify(signature, MESSAGE)
     members: dict[str, Any] = {
-        "key_id": signers.key(spec),
+        "key_id": signers.get_key(spec),
         "signing_algorithm": "ML_DSA_SHAKE_256",
         "message_type": "EXTERNAL_MU",
     }
     assert signers.call("Verify", signature=signature, message=mu, **members).signature_valid
-    with refused("ValidationException", "Digest is invalid length for algorithm ML_DSA_SHAKE_256."):
+    with expect_service_error("ValidationException", "Digest is invalid length for algorithm ML_DSA_SHAKE_256."):
         signers.call("Sign", message=mu[:-1], **members)
 
 
@@ -124,7 +128,7 @@ def test_signing_an_external_mu_equals_signing_the_message(signers: Signers, spe
 def test_unsupported_message_types_are_refused(signers: Signers, spec: str, algorithm: str, message_type: str) -> None:
     """Whatever the message length."""
     message = f"MessageType {message_type} is incompatible with algorithm {algorithm}."
-    with refused("ValidationException", message):
+    with expect_service_error("ValidationException", message):
         signers.sign(spec, algorithm, bytes(64), message_type=message_type)
 
 
@@ -142,9 +146,9 @@ def test_wrong_signatures_raise_an_error_without_a_message(signers: Signers, spe
         (signature + b"\x00", MESSAGE),
         (b"\x00", MESSAGE),
     ):
-        with refused("KMSInvalidSignatureException", None):
+        with expect_service_error("KMSInvalidSignatureException", None):
             signers.call(
-                "Verify", key_id=signers.key(spec), message=message, signature=wrong, signing_algorithm=algorithm
+                "Verify", key_id=signers.get_key(spec), message=message, signature=wrong, signing_algorithm=algorithm
             )
 
 
@@ -153,25 +157,29 @@ def test_wrong_keys_and_algorithms_are_refused(signers: Signers, operation: str)
     """The key usage is checked first."""
     members: dict[str, Any] = {"message": MESSAGE} | ({"signature": b"x"} if operation == "Verify" else {})
     symmetric = signers.create()
-    usage = f"{signers.key_metadata(symmetric).arn} key usage is ENCRYPT_DECRYPT which is not valid for {operation}."
-    with refused("InvalidKeyUsageException", usage):
+    usage = (
+        f"{signers.read_key_metadata(symmetric).arn} key usage is ENCRYPT_DECRYPT which is not valid for {operation}."
+    )
+    with expect_service_error("InvalidKeyUsageException", usage):
         signers.call(operation, key_id=symmetric, signing_algorithm="ECDSA_SHA_256", **members)
     for spec, algorithm in (
         ("ECC_NIST_P256", "ECDSA_SHA_384"),
         ("ECC_NIST_EDWARDS25519", "ED25519_PH_SHA_512"),
         ("RSA_2048", "SM2DSA"),
     ):
-        with refused("InvalidKeyUsageException", f"Algorithm {algorithm} is incompatible with key spec {spec}."):
-            signers.call(operation, key_id=signers.key(spec), signing_algorithm=algorithm, **members)
+        with expect_service_error(
+            "InvalidKeyUsageException", f"Algorithm {algorithm} is incompatible with key spec {spec}."
+        ):
+            signers.call(operation, key_id=signers.get_key(spec), signing_algorithm=algorithm, **members)
 
 
 def test_policies_can_test_algorithm_and_message_type(signers: Signers) -> None:
     """The default message type is RAW."""
     signers.sign("ECC_NIST_P256", "ECDSA_SHA_256")
-    values = signers.authorizer.conditions()
+    values = signers.authorizer.get_condition_values()
     assert (values["kms:signingalgorithm"], values["kms:messagetype"]) == ("ECDSA_SHA_256", "RAW")
     signers.sign("ECC_NIST_P256", "ECDSA_SHA_256", bytes(32), message_type="DIGEST")
-    values = signers.authorizer.conditions()
+    values = signers.authorizer.get_condition_values()
     assert (values["kms:messagetype"], values["kms:keyspec"]) == ("DIGEST", "ECC_NIST_P256")
 
 
@@ -179,9 +187,9 @@ def test_policies_can_test_algorithm_and_message_type(signers: Signers) -> None:
 @pytest.mark.parametrize("spec", sorted({spec for spec, _ in PAIRS}))
 def test_get_public_key_needs_no_private_key(signers: Signers, spec: str) -> None:
     """It comes from the attachment, and the request has no key token."""
-    key_id = signers.key(spec)
+    key_id = signers.get_key(spec)
     answer = signers.call("GetPublicKey", key_id=key_id)
-    metadata = signers.key_metadata(key_id)
+    metadata = signers.read_key_metadata(key_id)
     assert sha256(answer.public_key) == metadata.newest_version.material_id
     assert (answer.key_id, answer.key_spec, answer.key_usage) == (metadata.arn, spec, SIGN_VERIFY)
     assert tuple(answer.signing_algorithms) == ALGORITHMS[spec][SIGN_VERIFY]
@@ -193,7 +201,7 @@ def test_get_public_key_needs_no_private_key(signers: Signers, spec: str) -> Non
 
 def test_a_repository_cannot_replace_the_public_key(signers: Signers) -> None:
     """Neither for Verify nor for GetPublicKey, nor can it omit the key."""
-    key_id, other = signers.key("ECC_NIST_P256"), signers.key("ECC_NIST_EDWARDS25519")
+    key_id, other = signers.get_key("ECC_NIST_P256"), signers.get_key("ECC_NIST_EDWARDS25519")
     foreign = signers.records[other].attachments["public_key"]
     record = signers.records[key_id]
     without = {kind: content for kind, content in record.attachments.items() if kind != "public_key"}

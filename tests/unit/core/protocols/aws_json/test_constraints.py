@@ -10,7 +10,7 @@ from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.shapes import OPERATIONS
 
 
-def blob(size: int) -> str:
+def make_base64_blob(size: int) -> str:
     """Base64 of so many octets."""
     return b64encode(bytes(size)).decode()
 
@@ -18,16 +18,20 @@ def blob(size: int) -> str:
 LARGEST_REQUESTS = {
     "PutKeyPolicy": {"KeyId": "k" * 2048, "Policy": '"' * 131072, "PolicyName": "p" * 128},
     "CreateKey": {"Policy": "\n" * 131072, "Description": "é" * 8192},
-    "ImportKeyMaterial": {"KeyId": "k" * 2048, "ImportToken": blob(6144), "EncryptedKeyMaterial": blob(6144)},
-    "Decrypt": {
-        "CiphertextBlob": blob(6144),
-        "GrantTokens": ["t" * 8192] * 10,
-        "Recipient": {"AttestationDocument": blob(262144)},
+    "ImportKeyMaterial": {
+        "KeyId": "k" * 2048,
+        "ImportToken": make_base64_blob(6144),
+        "EncryptedKeyMaterial": make_base64_blob(6144),
     },
-    "GenerateRandom": {"Recipient": {"AttestationDocument": blob(262144)}},
+    "Decrypt": {
+        "CiphertextBlob": make_base64_blob(6144),
+        "GrantTokens": ["t" * 8192] * 10,
+        "Recipient": {"AttestationDocument": make_base64_blob(262144)},
+    },
+    "GenerateRandom": {"Recipient": {"AttestationDocument": make_base64_blob(262144)}},
     "Encrypt": {
         "KeyId": "k" * 2048,
-        "Plaintext": blob(4096),
+        "Plaintext": make_base64_blob(4096),
         "GrantTokens": ["t" * 8192] * 10,
         "EncryptionContext": {"c": "v" * 8192},
     },

@@ -15,7 +15,7 @@ from keystead.errors import ServiceError
 
 ENCRYPT = shapes.EncryptRequest(key_id="k", plaintext=b"a")
 
-ACCEPTED = {
+VALID_BODIES = {
     "plain": b'{"KeyId":"k","Plaintext":"YQ=="}',
     "white space": b' \r\n{ "KeyId" : "k" ,\t"Plaintext" : "YQ==" } ',
     "unknown members": b'{"KeyId":"k","Plaintext":"YQ==","X":{"Y":[1e999,null]},"Z":' + b"1" * 5_000 + b"}",
@@ -28,7 +28,7 @@ ACCEPTED = {
     "the last of equal names, the first too short": b'{"KeyId":"","Plaintext":"YQ==","KeyId":"k"}',
 }
 
-UNREADABLE = {
+UNPARSABLE_BODIES = {
     "empty": b"",
     "blank": b"  ",
     "array": b"[]",
@@ -59,7 +59,7 @@ UNREADABLE = {
 
 TIMESTAMP = "a timestamp in seconds since the epoch"
 
-MISTYPED = {
+WRONG_TYPE_CASES = {
     "number for text": ("Encrypt", {"KeyId": 1}, "keyId", "a string"),
     "object for text": ("Encrypt", {"KeyId": {}}, "keyId", "a string"),
     "number for an enumerated value": ("CreateKey", {"KeySpec": 1}, "keySpec", "a string"),
@@ -86,7 +86,7 @@ MISTYPED = {
     "list for a blob": ("Encrypt", {"Plaintext": [97]}, "plaintext", "a string"),
 }  # fmt: skip
 
-NOT_BASE64 = [
+INVALID_BASE64_STRINGS = [
     "YQ",
     "YQ=",
     "YQ===",
@@ -104,13 +104,17 @@ NOT_BASE64 = [
 ]
 
 KEY = "\U0001f511"  # one character, two UTF-16 code units, four octets
-NOT_NULL = "Member must not be null"
-NOT_EMPTY = "Member must have length greater than or equal to 1"
+NOT_NULL_MESSAGE = "Member must not be null"
+NOT_EMPTY_MESSAGE = "Member must have length greater than or equal to 1"
 
-INVALID = {
-    "all that is missing": ("Encrypt", {}, [("null", "keyId", NOT_NULL), ("null", "plaintext", NOT_NULL)]),
-    "null for a required member": ("DescribeKey", {"KeyId": None}, [("null", "keyId", NOT_NULL)]),
-    "an empty text": ("DescribeKey", {"KeyId": ""}, [("''", "keyId", NOT_EMPTY)]),
+CONSTRAINT_VIOLATION_CASES = {
+    "all that is missing": (
+        "Encrypt",
+        {},
+        [("null", "keyId", NOT_NULL_MESSAGE), ("null", "plaintext", NOT_NULL_MESSAGE)],
+    ),
+    "null for a required member": ("DescribeKey", {"KeyId": None}, [("null", "keyId", NOT_NULL_MESSAGE)]),
+    "an empty text": ("DescribeKey", {"KeyId": ""}, [("''", "keyId", NOT_EMPTY_MESSAGE)]),
     "an unknown value": (
         "GenerateDataKey",
         {"KeyId": "k", "KeySpec": "AES_512"},
@@ -125,7 +129,7 @@ INVALID = {
         "CreateAlias",
         {"AliasName": "", "TargetKeyId": "k"},
         [
-            ("''", "aliasName", NOT_EMPTY),
+            ("''", "aliasName", NOT_EMPTY_MESSAGE),
             ("''", "aliasName", "Member must satisfy regular expression pattern: ^[a-zA-Z0-9:/_-]+$"),
         ],
     ),
@@ -133,9 +137,9 @@ INVALID = {
         "TagResource",
         {"KeyId": "k", "Tags": [{"TagKey": "a", "TagValue": ""}, {"TagKey": "", "TagValue": None}, None]},
         [
-            ("''", "tags.2.member.tagKey", NOT_EMPTY),
-            ("null", "tags.2.member.tagValue", NOT_NULL),
-            ("null", "tags.3.member", NOT_NULL),
+            ("''", "tags.2.member.tagKey", NOT_EMPTY_MESSAGE),
+            ("null", "tags.2.member.tagValue", NOT_NULL_MESSAGE),
+            ("null", "tags.3.member", NOT_NULL_MESSAGE),
         ],
     ),
     "a text in a list": (
@@ -145,7 +149,7 @@ INVALID = {
             (
                 "'[a, ]'",
                 "tagKeys",
-                f"Member must satisfy constraint: [Member must have length less than or equal to 128, {NOT_EMPTY}]",
+                f"Member must satisfy constraint: [Member must have length less than or equal to 128, {NOT_EMPTY_MESSAGE}]",
             )
         ],
     ),
@@ -156,7 +160,7 @@ INVALID = {
             (
                 f"'[{'a, ' * 9}]'",
                 "grantTokens",
-                f"Member must satisfy constraint: [Member must have length less than or equal to 8192, {NOT_EMPTY}]",
+                f"Member must satisfy constraint: [Member must have length less than or equal to 8192, {NOT_EMPTY_MESSAGE}]",
             )
         ],
     ),
@@ -168,12 +172,12 @@ INVALID = {
     "null in a list": (
         "UntagResource",
         {"KeyId": "k", "TagKeys": ["a", None]},
-        [("'[a, null]'", "tagKeys", f"Member must satisfy constraint: [{NOT_NULL}]")],
+        [("'[a, null]'", "tagKeys", f"Member must satisfy constraint: [{NOT_NULL_MESSAGE}]")],
     ),
     "null in a map": (
         "Decrypt",
         {"EncryptionContext": {"a": "b", "c": None}},
-        [("'{a=b, c=null}'", "encryptionContext", f"Map value must satisfy constraint: [{NOT_NULL}]")],
+        [("'{a=b, c=null}'", "encryptionContext", f"Map value must satisfy constraint: [{NOT_NULL_MESSAGE}]")],
     ),
     "characters counted, not octets": (
         "CreateKey",
@@ -183,15 +187,15 @@ INVALID = {
 }
 
 
-def refusal(operation: str, body: bytes) -> ServiceError:
+def get_decoding_error(operation: str, body: bytes) -> ServiceError:
     """Return the error for an invalid body."""
     with pytest.raises(ServiceError) as refused:
         decode_request(operation, body)
     return refused.value
 
 
-@pytest.mark.parametrize("body", ACCEPTED.values(), ids=ACCEPTED.keys())
-def test_accepted(body: bytes) -> None:
+@pytest.mark.parametrize("body", VALID_BODIES.values(), ids=VALID_BODIES.keys())
+def test_valid_bodies_are_accepted(body: bytes) -> None:
     """All of these bodies encode the same request."""
     assert decode_request("Encrypt", body) == ENCRYPT
 
@@ -201,32 +205,36 @@ def test_an_empty_object_is_the_empty_request() -> None:
     assert decode_request("ListKeys", b"{}") == shapes.ListKeysRequest()
 
 
-@pytest.mark.parametrize("body", UNREADABLE.values(), ids=UNREADABLE.keys())
-def test_unreadable(body: bytes) -> None:
+@pytest.mark.parametrize("body", UNPARSABLE_BODIES.values(), ids=UNPARSABLE_BODIES.keys())
+def test_a_body_that_is_not_a_json_object_is_rejected(body: bytes) -> None:
     """Anything but a JSON object in UTF-8 raises SerializationException."""
-    refused = refusal("Encrypt", body)
+    refused = get_decoding_error("Encrypt", body)
     assert refused.code == "SerializationException"
     assert refused.message in {"The request body is not valid UTF-8.", "The request body is not a JSON object."}
 
 
-@pytest.mark.parametrize(("operation", "members", "place", "wanted"), MISTYPED.values(), ids=MISTYPED.keys())
-def test_mistyped(operation: str, members: dict[str, object], place: str, wanted: str) -> None:
+@pytest.mark.parametrize(
+    ("operation", "members", "place", "wanted"), WRONG_TYPE_CASES.values(), ids=WRONG_TYPE_CASES.keys()
+)
+def test_a_member_of_the_wrong_type_is_rejected(
+    operation: str, members: dict[str, object], place: str, wanted: str
+) -> None:
     """A member of the wrong type raises SerializationException with its name, even if others are missing."""
-    refused = refusal(operation, json.dumps(members).encode())
+    refused = get_decoding_error(operation, json.dumps(members).encode())
     assert (refused.code, refused.message) == ("SerializationException", f"The value at '{place}' is not {wanted}.")
 
 
-@pytest.mark.parametrize("text", NOT_BASE64)
+@pytest.mark.parametrize("text", INVALID_BASE64_STRINGS)
 @pytest.mark.parametrize("ascii_only", [True, False])
 def test_blobs_must_be_canonical_base64(text: str, *, ascii_only: bool) -> None:
     """Missing padding, stray bits, other characters and white space are refused."""
     members = {"KeyId": "k", "Plaintext": text, "X": "YQ=="}
-    refused = refusal("Encrypt", json.dumps(members, ensure_ascii=ascii_only).encode())
+    refused = get_decoding_error("Encrypt", json.dumps(members, ensure_ascii=ascii_only).encode())
     assert refused.message == "The value at 'plaintext' is not canonical base64."
 
 
 @pytest.mark.parametrize("pads", [1, 2])
-def test_only_letters_without_stray_bits_stand_before_padding(pads: int) -> None:
+def test_the_character_before_base64_padding_must_have_no_stray_bits(pads: int) -> None:
     """Of the 64 letters, 16 may precede one padding character, and 4 may precede two."""
     replication_messages = b64encode(bytes.fromhex("".join(f"{number << 2:02x}0000" for number in range(64)))).decode()[
         ::4
@@ -245,13 +253,15 @@ def test_only_letters_without_stray_bits_stand_before_padding(pads: int) -> None
 @pytest.mark.parametrize("text", ["Y\\u0052==", "YR=\\u003d", "YR\\u003D\\u003D", "\\u0059\\u005A==", "YW\\u004A="])
 def test_stray_bits_are_found_despite_json_escapes(text: str) -> None:
     """In the last letter and in the padding."""
-    assert refusal("Encrypt", f'{{"KeyId":"k","Plaintext":"{text}"}}'.encode()).code == "SerializationException"
+    assert (
+        get_decoding_error("Encrypt", f'{{"KeyId":"k","Plaintext":"{text}"}}'.encode()).code == "SerializationException"
+    )
 
 
 def test_stray_bits_are_found_despite_much_padding() -> None:
     """Such bodies take the precise decoder."""
     assert (
-        refusal("Encrypt", b'{"X":"' + b"=" * 10_000 + b'","KeyId":"k","Plaintext":"YR=="}').code
+        get_decoding_error("Encrypt", b'{"X":"' + b"=" * 10_000 + b'","KeyId":"k","Plaintext":"YR=="}').code
         == "SerializationException"
     )
 
@@ -263,10 +273,14 @@ def test_text_that_looks_like_base64_is_accepted() -> None:
     assert request == shapes.EncryptRequest(key_id="k=", plaintext=b"a", encryption_context={"a=": "R==", "b": "==="})
 
 
-@pytest.mark.parametrize(("operation", "members", "clauses"), INVALID.values(), ids=INVALID.keys())
-def test_invalid(operation: str, members: dict[str, object], clauses: list[tuple[str, str, str]]) -> None:
+@pytest.mark.parametrize(
+    ("operation", "members", "clauses"), CONSTRAINT_VIOLATION_CASES.values(), ids=CONSTRAINT_VIOLATION_CASES.keys()
+)
+def test_all_constraint_violations_are_reported(
+    operation: str, members: dict[str, object], clauses: list[tuple[str, str, str]]
+) -> None:
     """All violated constraints are reported, worded as in AWS KMS."""
-    refused = refusal(operation, json.dumps(members).encode())
+    refused = get_decoding_error(operation, json.dumps(members).encode())
     told = "; ".join(
         f"Value {told} at '{place}' failed to satisfy constraint: {demand}" for told, place, demand in clauses
     )
@@ -283,7 +297,7 @@ def test_invalid(operation: str, members: dict[str, object], clauses: list[tuple
 )
 def test_blob_lengths_count_decoded_octets(text: str, demand: str) -> None:
     """The error does not quote the blob."""
-    refused = refusal("Encrypt", json.dumps({"KeyId": "k", "Plaintext": text}).encode())
+    refused = get_decoding_error("Encrypt", json.dumps({"KeyId": "k", "Plaintext": text}).encode())
     assert (
         refused.message == f"1 validation error detected: Value at 'plaintext' failed to satisfy constraint: {demand}"
     )
@@ -305,7 +319,7 @@ def test_blob_lengths_count_decoded_octets(text: str, demand: str) -> None:
 )
 def test_errors_contain_no_secrets(operation: str, members: dict[str, object]) -> None:
     """Neither in the message nor in the traceback or exception context."""
-    refused = refusal(operation, json.dumps(members).encode())
+    refused = get_decoding_error(operation, json.dumps(members).encode())
     told = "".join(traceback.format_exception(refused)) + str(refused.message)
     assert refused.__context__ is None
     assert "secret" not in told.replace("rawSecretAccessKey", "")
@@ -314,13 +328,13 @@ def test_errors_contain_no_secrets(operation: str, members: dict[str, object]) -
 
 def test_errors_have_a_limited_number_of_clauses() -> None:
     """A hundred, even for thousands of invalid structures."""
-    refused = refusal("CreateKey", b'{"Tags":[' + b",".join([b"{}"] * 40_000) + b"]}")
+    refused = get_decoding_error("CreateKey", b'{"Tags":[' + b",".join([b"{}"] * 40_000) + b"]}")
     assert refused.message is not None
     assert refused.message.startswith("100 validation errors detected: ")
     assert len(refused.message) < 16_384
 
 
-LONG = {
+LARGE_REQUEST_CASES = {
     "tags": ("CreateKey", {"Tags": [{"TagKey": "a", "TagValue": ""}] * 10_000, "MultiRegion": 1}),
     "an encryption context": (
         "Decrypt",
@@ -329,7 +343,7 @@ LONG = {
 }
 
 
-@pytest.mark.parametrize(("operation", "members"), LONG.values(), ids=LONG)
+@pytest.mark.parametrize(("operation", "members"), LARGE_REQUEST_CASES.values(), ids=LARGE_REQUEST_CASES)
 def test_valid_structures_take_the_fast_decoder(operation: str, members: dict[str, object]) -> None:
     """Even if another part of the request is invalid."""
     calls = 0
@@ -339,19 +353,19 @@ def test_valid_structures_take_the_fast_decoder(operation: str, members: dict[st
         calls += event == "call"
 
     body = json.dumps(members).encode()
-    refusal(operation, body)  # the first request makes what reads the others
+    get_decoding_error(operation, body)  # the first request makes what reads the others
     sys.setprofile(count)
     try:
-        refused = refusal(operation, body)
+        refused = get_decoding_error(operation, body)
     finally:
         sys.setprofile(None)
     assert refused.code == "SerializationException"
     assert calls < 1_000
 
 
-def test_unknown_operation() -> None:
+def test_an_unknown_operation_is_rejected() -> None:
     """Raises UnknownOperationException."""
-    refused = refusal("Encrypt2", b"{}")
+    refused = get_decoding_error("Encrypt2", b"{}")
     assert (refused.code, refused.message) == ("UnknownOperationException", None)
 
 
@@ -360,6 +374,6 @@ def test_a_body_over_the_limit_is_refused() -> None:
     body = b'{"KeyId":"k","Plaintext":"YQ=="}'
     limit = get_body_limit("Encrypt")
     assert decode_request("Encrypt", body.ljust(limit)) == ENCRYPT
-    refused = refusal("Encrypt", body.ljust(limit + 1))
+    refused = get_decoding_error("Encrypt", body.ljust(limit + 1))
     assert refused.code == "RequestEntityTooLargeException"
     assert refused.message == f"The request body exceeds {limit} bytes."

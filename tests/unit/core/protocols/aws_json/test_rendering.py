@@ -50,6 +50,6 @@ def test_errors_have_a_type_and_an_optional_message() -> None:
         ("NobodyKnowsThisException", 500),
     ],
 )
-def test_status(code: str, status: int) -> None:
+def test_errors_have_the_expected_http_status(code: str, status: int) -> None:
     """400 for client errors; 500 or 503 for server errors, including unknown ones."""
     assert get_error_status(code) == status

@@ -33,14 +33,14 @@ class Peers:
         self.clock = SettableClock(NOW)
         self.randomness = SeededRandomness(seed, "peers")
         self.domain = SessionDomain(2, self.clock, self.randomness)
-        self.modules = [self.domain.module(number, self.randomness) for number in range(2)]
+        self.modules = [self.domain.start_module(number, self.randomness) for number in range(2)]
         self.members: dict[ModuleId, bytes] = {member.id: member.ed25519 for member in self.domain.members}
 
     def connect(self, module: SessionModule | None = None) -> "Wire":
         """Return a connection after the greeting."""
         return Wire(self, module or self.modules[0])
 
-    def offer(self, wire: "Wire") -> PendingHandshake:
+    def make_hello(self, wire: "Wire") -> PendingHandshake:
         """Return a hello for the greeting on this connection."""
         identity = self.domain.identity
         return create_hello(
@@ -55,11 +55,11 @@ class Peers:
 
     def negotiate(self, wire: "Wire") -> Session:
         """Return a session that was negotiated on this connection."""
-        offered = self.offer(wire)
+        offered = self.make_hello(wire)
         answer = wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting)
         return offered.verify_response(answer.accept, self.members, self.clock.time)
 
-    def attached(self, module: SessionModule | None = None, session: Session | None = None) -> "Wire":
+    def connect_with_session(self, module: SessionModule | None = None, session: Session | None = None) -> "Wire":
         """Return a connection with an attached session."""
         wire = self.connect(module)
         wire.attach(session or self.negotiate(wire), self.randomness.generate_bytes(16))
@@ -75,7 +75,7 @@ class Wire:
     def __init__(self, peers: Peers, module: SessionModule) -> None:
         self.peers = peers
         self.module = module
-        self.far = ModuleSideConnection(module.greeting())
+        self.far = ModuleSideConnection(module.make_greeting())
         self.near = OperatorSideConnection()
         self.tamper: Callable[[bytes], bytes] = lambda message: message
         self.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, self.far.greeting))
@@ -92,7 +92,7 @@ class Wire:
     def answer_attach(self, call: NumberedRequest) -> AttachResponse:
         """Respond to Attach as the module does."""
         assert isinstance(call.request, Attach)
-        owner, key = self.module.opened(call.request.operator_key_token)
+        owner, key = self.module.open_operator_key_token(call.request.operator_key_token)
         return self.far.attach_session(call.request, owner, key, self.module.domain.clock.now())
 
     def request(self, content: bytes) -> bytes:

@@ -51,7 +51,7 @@ from keystead.identifiers import OperatorId
 from tests.unit.core.protocols.module_session.peers import Peers, Wire
 
 
-def keeping(seen: list[bytes]) -> Callable[[bytes], bytes]:
+def make_frame_recorder(seen: list[bytes]) -> Callable[[bytes], bytes]:
     """Return a connection that records its messages."""
 
     def keep(frame: bytes) -> bytes:
@@ -66,9 +66,9 @@ def test_frames_carry_content_in_both_directions() -> None:
     peers = Peers()
     session = peers.negotiate(peers.connect())
     for module in peers.modules:
-        wire = peers.attached(module, session)
+        wire = peers.connect_with_session(module, session)
         seen: list[bytes] = []
-        wire.tamper = keeping(seen)
+        wire.tamper = make_frame_recorder(seen)
         for number in range(3):
             assert wire.request(b"request %d" % number) == b"request %d" % number
             assert wire.respond(b"response %d" % number) == b"response %d" % number
@@ -82,14 +82,14 @@ def test_a_module_needs_only_the_operator_s_messages() -> None:
     session = peers.negotiate(wire)
     attach = decode_call(wire.near.attach_session(session, bytes(16)))
     assert isinstance(attach.request, Attach)
-    owner, key = peers.modules[1].opened(attach.request.operator_key_token)
+    owner, key = peers.modules[1].open_operator_key_token(attach.request.operator_key_token)
     wire.near.receive(encode_reply(attach.number, AttachResponse(owner.expires)))
     frame = wire.near.seal(b"request")
     far = create_server_endpoint(key, ConnectionIdentity.from_greeting(wire.far.greeting, attach.request.client_nonce))
     assert far.receiver.open(frame) == b"request"
 
 
-def cryptography_in(act: Callable[[], Any]) -> Counter[str]:
+def count_cryptography_calls(act: Callable[[], Any]) -> Counter[str]:
     """Return how often each function of the cryptography library was called."""
     asked: Counter[str] = Counter()
 
@@ -111,47 +111,51 @@ def test_only_the_handshake_uses_public_keys() -> None:
     wire = peers.connect()
     session = peers.negotiate(wire)
     with_public_keys = {"Ed25519PrivateKey.sign", "Ed25519PublicKey.verify", "Suite.encrypt", "Suite.decrypt"}
-    assert with_public_keys <= cryptography_in(lambda: peers.negotiate(wire)).keys()
-    assert with_public_keys.isdisjoint(cryptography_in(lambda: wire.attach(session, bytes(16))))
-    assert cryptography_in(lambda: wire.request(b"request")) == {"AESGCM.encrypt": 1, "AESGCM.decrypt_into": 1}
+    assert with_public_keys <= count_cryptography_calls(lambda: peers.negotiate(wire)).keys()
+    assert with_public_keys.isdisjoint(count_cryptography_calls(lambda: wire.attach(session, bytes(16))))
+    assert count_cryptography_calls(lambda: wire.request(b"request")) == {"AESGCM.encrypt": 1, "AESGCM.decrypt_into": 1}
 
 
-def _replayed(wire: Wire) -> None:
+def _send_replayed_frame(wire: Wire) -> None:
     frame = wire.near.seal(b"once")
     wire.deliver(frame)
     wire.deliver(frame)
 
 
-def _reordered(wire: Wire) -> None:
+def _send_reordered_frame(wire: Wire) -> None:
     wire.near.seal(b"first")
     wire.deliver(wire.near.seal(b"second"))
 
 
-def _reflected(wire: Wire) -> None:
+def _send_reflected_frame(wire: Wire) -> None:
     wire.deliver(wire.far.seal(b"to the operator"))
 
 
-def _of_another_module(wire: Wire) -> None:
+def _send_frame_for_another_module(wire: Wire) -> None:
     peers, session = wire.peers, wire.session
-    wire.deliver(peers.attached(peers.modules[1], session).near.seal(b"for another"))
+    wire.deliver(peers.connect_with_session(peers.modules[1], session).near.seal(b"for another"))
 
 
-def _of_another_incarnation(wire: Wire) -> None:
+def _send_frame_for_another_module_run(wire: Wire) -> None:
     peers = wire.peers
-    wire.deliver(peers.attached(peers.domain.module(0, peers.randomness), wire.session).near.seal(b"for another"))
+    wire.deliver(
+        peers.connect_with_session(peers.domain.start_module(0, peers.randomness), wire.session).near.seal(
+            b"for another"
+        )
+    )
 
 
-def _of_another_connection(wire: Wire) -> None:
-    wire.deliver(wire.peers.attached(wire.module, wire.session).near.seal(b"for another"))
+def _send_frame_for_another_connection(wire: Wire) -> None:
+    wire.deliver(wire.peers.connect_with_session(wire.module, wire.session).near.seal(b"for another"))
 
 
-def _forged(wire: Wire) -> None:
+def _send_forged_frame(wire: Wire) -> None:
     frame = bytearray(wire.near.seal(b"true"))
     frame[-1] ^= 1
     wire.deliver(bytes(frame))
 
 
-def _under_another_session(wire: Wire) -> None:
+def _send_frame_of_another_session(wire: Wire) -> None:
     peers = wire.peers
     other = peers.negotiate(wire)
     greeting = wire.far.greeting
@@ -162,56 +166,56 @@ def _under_another_session(wire: Wire) -> None:
     wire.deliver(near.seal(b"same place, other key"))
 
 
-def _expired(wire: Wire) -> None:
+def _send_after_session_expiry(wire: Wire) -> None:
     wire.peers.clock.time = wire.session.expires
     wire.request(b"late")
 
 
-def _removed(wire: Wire) -> None:
+def _send_as_removed_operator(wire: Wire) -> None:
     wire.module.operators.clear()
     wire.request(b"from a removed operator")
 
 
-def _of_another_version(wire: Wire) -> None:
+def _send_frame_with_wrong_version(wire: Wire) -> None:
     frame = wire.near.seal(b"new")
     wire.deliver(frame[:1] + b"\x02" + frame[2:])
 
 
-def _of_no_direction(wire: Wire) -> None:
+def _send_frame_with_invalid_direction(wire: Wire) -> None:
     frame = wire.near.seal(b"sideways")
     wire.deliver(frame[:2] + b"\x03" + frame[3:])
 
 
-def _truncated(wire: Wire) -> None:
+def _send_truncated_frame(wire: Wire) -> None:
     wire.deliver(wire.near.seal(b"whole")[: FRAME_HEADER_BYTES - 1])
 
 
-def _header_only(wire: Wire) -> None:
+def _send_header_only(wire: Wire) -> None:
     wire.deliver(wire.near.seal(b"whole")[:FRAME_HEADER_BYTES])
 
 
 REFUSALS: list[tuple[str, Callable[[Wire], None], type[Refusal]]] = [
-    ("replay", _replayed, ReplayedFrame),
-    ("reordering", _reordered, ReorderedFrame),
-    ("reflection", _reflected, ReflectedFrame),
-    ("another module's frame", _of_another_module, WrongModule),
-    ("another incarnation's frame", _of_another_incarnation, WrongIncarnation),
-    ("another connection's frame", _of_another_connection, WrongConnection),
-    ("forgery", _forged, ForgedFrame),
-    ("another session's key", _under_another_session, ForgedFrame),
-    ("expired session", _expired, SessionExpired),
-    ("removed operator", _removed, UnknownOperator),
-    ("another version", _of_another_version, FormatError),
-    ("no direction", _of_no_direction, FormatError),
-    ("truncated header", _truncated, FormatError),
-    ("no content", _header_only, ForgedFrame),
+    ("replay", _send_replayed_frame, ReplayedFrame),
+    ("reordering", _send_reordered_frame, ReorderedFrame),
+    ("reflection", _send_reflected_frame, ReflectedFrame),
+    ("another module's frame", _send_frame_for_another_module, WrongModule),
+    ("another incarnation's frame", _send_frame_for_another_module_run, WrongIncarnation),
+    ("another connection's frame", _send_frame_for_another_connection, WrongConnection),
+    ("forgery", _send_forged_frame, ForgedFrame),
+    ("another session's key", _send_frame_of_another_session, ForgedFrame),
+    ("expired session", _send_after_session_expiry, SessionExpired),
+    ("removed operator", _send_as_removed_operator, UnknownOperator),
+    ("another version", _send_frame_with_wrong_version, FormatError),
+    ("no direction", _send_frame_with_invalid_direction, FormatError),
+    ("truncated header", _send_truncated_frame, FormatError),
+    ("no content", _send_header_only, ForgedFrame),
 ]
 
 
 @pytest.mark.parametrize(("break_it", "error"), [case[1:] for case in REFUSALS], ids=[case[0] for case in REFUSALS])
 def test_each_invalid_frame_has_its_own_error(break_it: Callable[[Wire], None], error: type[Refusal]) -> None:
     """Afterwards the module opens nothing more on the connection."""
-    wire = Peers().attached()
+    wire = Peers().connect_with_session()
     with pytest.raises(error) as refusal:
         break_it(wire)
     assert type(refusal.value) is error
@@ -222,7 +226,7 @@ def test_each_invalid_frame_has_its_own_error(break_it: Callable[[Wire], None], 
 
 def test_a_session_is_valid_until_its_expiry() -> None:
     """To the millisecond."""
-    wire = Peers().attached()
+    wire = Peers().connect_with_session()
     wire.peers.clock.time = wire.session.expires - 1
     assert wire.request(b"in time") == b"in time"
 
@@ -230,7 +234,7 @@ def test_a_session_is_valid_until_its_expiry() -> None:
 def test_the_operator_refuses_invalid_responses() -> None:
     """Replayed, reflected, or from another connection."""
     peers = Peers()
-    wire = peers.attached()
+    wire = peers.connect_with_session()
     response = wire.far.seal(b"answer")
     wire.near.receive(response)
     with pytest.raises(ReplayedFrame):
@@ -238,12 +242,12 @@ def test_the_operator_refuses_invalid_responses() -> None:
     with pytest.raises(ReflectedFrame):
         wire.near.receive(wire.near.seal(b"own"))
     with pytest.raises(WrongConnection):
-        wire.near.receive(peers.attached(wire.module, wire.session).far.seal(b"answer"))
+        wire.near.receive(peers.connect_with_session(wire.module, wire.session).far.seal(b"answer"))
 
 
 def test_a_refused_frame_does_not_change_the_receiver() -> None:
     """The genuine frame with the same number still opens."""
-    wire = Peers().attached()
+    wire = Peers().connect_with_session()
     true = wire.far.seal(b"true")
     forged = true[:-1] + bytes((true[-1] ^ 1,))
     with pytest.raises(ForgedFrame):
@@ -256,7 +260,7 @@ def test_a_session_of_another_operator_is_refused() -> None:
     peers = Peers()
     wire = peers.connect()
     session = peers.negotiate(wire)
-    owner, key = wire.module.opened(session.operator_key_token)
+    owner, key = wire.module.open_operator_key_token(session.operator_key_token)
     stranger = Attach(OperatorId(bytes(16)), session.operator_key_token, bytes(16))
     with pytest.raises(WrongOperator):
         wire.far.attach_session(stranger, owner, key, peers.clock.time)
@@ -278,15 +282,15 @@ def test_a_forged_token_is_refused() -> None:
     """It does not open."""
     peers = Peers()
     with pytest.raises(SealError):
-        peers.modules[0].opened(bytes(120))
+        peers.modules[0].open_operator_key_token(bytes(120))
 
 
 def test_a_connection_is_attached_once() -> None:
     """Both ends refuse a second attach."""
     peers = Peers()
-    wire = peers.attached()
+    wire = peers.connect_with_session()
     again = Attach(wire.session.operator, wire.session.operator_key_token, bytes(16))
-    owner, key = wire.module.opened(wire.session.operator_key_token)
+    owner, key = wire.module.open_operator_key_token(wire.session.operator_key_token)
     with pytest.raises(AlreadyAttached):
         wire.far.attach_session(again, owner, key, peers.clock.time)
     with pytest.raises(FormatError):
@@ -296,7 +300,7 @@ def test_a_connection_is_attached_once() -> None:
 def test_a_frame_before_the_attach_is_refused_at_both_ends() -> None:
     """Without a session nothing is encrypted or decrypted."""
     peers = Peers()
-    frame = peers.attached().near.seal(b"early")
+    frame = peers.connect_with_session().near.seal(b"early")
     wire = peers.connect()
     with pytest.raises(NotAttached):
         wire.far.seal(b"early")
@@ -331,14 +335,14 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
 
 def test_directions_have_different_keys() -> None:
     """The same content with the same number has another ciphertext."""
-    wire = Peers().attached()
+    wire = Peers().connect_with_session()
     assert wire.near.seal(b"same")[FRAME_HEADER_BYTES:] != wire.far.seal(b"same")[FRAME_HEADER_BYTES:]
 
 
 def test_the_number_of_frames_is_limited() -> None:
     """After FRAMES_PER_CONNECTION, a new connection is needed."""
     peers = Peers()
-    wire = peers.attached()
+    wire = peers.connect_with_session()
     session = wire.session
     route = ConnectionIdentity.from_greeting(wire.far.greeting, wire.client_nonce)
     cipher = route.derive_cipher(session.key.view, Direction.REQUEST)
@@ -355,7 +359,7 @@ SESSION = PEERS.negotiate(PEERS.connect())
 @given(st.data())
 def test_a_flipped_bit_never_opens(data: st.DataObject) -> None:
     """In either direction."""
-    wire = PEERS.attached(session=SESSION)
+    wire = PEERS.connect_with_session(session=SESSION)
     towards_module = data.draw(st.booleans())
 
     def flip(frame: bytes) -> bytes:
@@ -370,14 +374,14 @@ def test_a_flipped_bit_never_opens(data: st.DataObject) -> None:
 @given(st.binary(max_size=300), st.booleans())
 def test_garbage_is_refused(garbage: bytes, framed: bool) -> None:  # noqa: FBT001 -- hypothesis draws it
     """With typed refusals only."""
-    wire = PEERS.attached(session=SESSION)
+    wire = PEERS.connect_with_session(session=SESSION)
     with pytest.raises(Refusal):
         wire.deliver(b"\x02\x01" + garbage if framed else garbage)
     with pytest.raises(Refusal):
         wire.near.receive(b"\x02\x01" + garbage if framed else garbage)
 
 
-def test_answers_come_in_the_order_of_calls() -> None:
+def test_responses_come_in_the_order_of_calls() -> None:
     """An answer with another number, or without a call, violates the protocol."""
     wire = Peers().connect()
     first = decode_call(wire.near.encode_call(Identify()))
@@ -390,7 +394,7 @@ def test_answers_come_in_the_order_of_calls() -> None:
         wire.near.receive(encode_reply(second.number, ErrorResponse(1, "")))
 
 
-def _carries_no_frame(near: OperatorSideConnection) -> None:
+def _assert_not_attached(near: OperatorSideConnection) -> None:
     for use in (near.seal, near.receive):
         with pytest.raises(NotAttached):
             use(b"\x02")
@@ -402,14 +406,14 @@ def test_a_refused_attach_leaves_the_connection_greeted() -> None:
     wire = peers.connect()
     session = peers.negotiate(wire)
     call = decode_call(wire.near.attach_session(session, bytes(16)))
-    _carries_no_frame(wire.near)
+    _assert_not_attached(wire.near)
     wire.near.receive(encode_reply(call.number, ErrorResponse(SessionExpired.number, "")))
-    _carries_no_frame(wire.near)
+    _assert_not_attached(wire.near)
     assert wire.near.state is operator_connection.ClientConnectionState.GREETED
     wire.attach(session, bytes(16))
 
 
-def test_unexpected_answers_violate_the_protocol() -> None:
+def test_unexpected_responses_violate_the_protocol() -> None:
     """Such as a second greeting."""
     wire = Peers().connect()
     with pytest.raises(FormatError):
@@ -446,7 +450,7 @@ def test_every_state_can_end() -> None:
 
 def test_an_ended_connection_has_no_keys() -> None:
     """It neither encrypts nor decrypts."""
-    wire = Peers().attached()
+    wire = Peers().connect_with_session()
     wire.near.close()
     wire.far.close()
     for seal in (wire.near.seal, wire.far.seal):

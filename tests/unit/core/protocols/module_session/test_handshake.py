@@ -39,7 +39,7 @@ from tests.unit.core.protocols.module_session.peers import NOW, Peers, Wire
 PEERS = Peers()
 
 
-def admitted(offered: PendingHandshake, greeting: Greeting, now: int = NOW) -> VerifiedHello:
+def verify_hello_at_module(offered: PendingHandshake, greeting: Greeting, now: int = NOW) -> VerifiedHello:
     """Let the module verify the hello."""
     return verify_hello(offered.hello, greeting, PEERS.modules[0].operators, now)
 
@@ -49,7 +49,7 @@ def test_both_ends_get_the_same_session_key() -> None:
     wire = PEERS.connect()
     session = PEERS.negotiate(wire)
     for module in PEERS.modules:
-        owner, key = module.opened(session.operator_key_token)
+        owner, key = module.open_operator_key_token(session.operator_key_token)
         assert bytes(session.key.view) == key
         assert owner.operator == session.operator == PEERS.domain.identity.operator
         assert owner.expires == session.expires == NOW + PEERS.domain.lifetime
@@ -75,44 +75,46 @@ def test_no_hello_without_a_domain() -> None:
     wire = PEERS.connect()
     blank = msgspec.structs.replace(wire.far.greeting, domain=None)
     with pytest.raises(NoDomain):
-        _offer(blank, PEERS.domain.domain)
+        _make_hello(blank, PEERS.domain.domain)
 
 
 def test_no_hello_to_another_domain() -> None:
     """Operators talk only to the domain that they are pinned to."""
     with pytest.raises(WrongDomain):
-        _offer(PEERS.connect().far.greeting, DomainId(bytes(32)))
+        _make_hello(PEERS.connect().far.greeting, DomainId(bytes(32)))
 
 
-def _offer(greeting: Greeting, domain: DomainId) -> PendingHandshake:
+def _make_hello(greeting: Greeting, domain: DomainId) -> PendingHandshake:
     identity = PEERS.domain.identity
     ephemeral = RecipientKey.generate(PEERS.randomness)
     return create_hello(identity.key, identity.operator, domain, greeting, ephemeral, bytes(16), NOW)
 
 
-def _other(field: str, value: bytes) -> Callable[[Greeting], Greeting]:
+def _make_greeting_modifier(field: str, value: bytes) -> Callable[[Greeting], Greeting]:
     return lambda greeting: msgspec.structs.replace(greeting, **{field: value})
 
 
 @pytest.mark.parametrize(
     ("bend", "error"),
     [
-        pytest.param(_other("domain", bytes(32)), WrongDomain, id="another domain"),
-        pytest.param(_other("module", bytes(16)), WrongModule, id="another module"),
-        pytest.param(_other("incarnation", bytes(16)), WrongIncarnation, id="another incarnation"),
-        pytest.param(_other("connection_nonce", bytes(16)), WrongConnection, id="a replay on another connection"),
+        pytest.param(_make_greeting_modifier("domain", bytes(32)), WrongDomain, id="another domain"),
+        pytest.param(_make_greeting_modifier("module", bytes(16)), WrongModule, id="another module"),
+        pytest.param(_make_greeting_modifier("incarnation", bytes(16)), WrongIncarnation, id="another incarnation"),
+        pytest.param(
+            _make_greeting_modifier("connection_nonce", bytes(16)), WrongConnection, id="a replay on another connection"
+        ),
     ],
 )
 def test_a_hello_is_valid_on_one_connection(bend: Callable[[Greeting], Greeting], error: type[Refusal]) -> None:
     """On any other, the error names the difference."""
     greeting = PEERS.connect().far.greeting
-    offered = PEERS.offer(_greeted(greeting))
-    admitted(offered, greeting)
+    offered = PEERS.make_hello(_connect_with_greeting(greeting))
+    verify_hello_at_module(offered, greeting)
     with pytest.raises(error):
-        admitted(offered, bend(greeting))
+        verify_hello_at_module(offered, bend(greeting))
 
 
-def _greeted(greeting: Greeting) -> Wire:
+def _connect_with_greeting(greeting: Greeting) -> Wire:
     wire = PEERS.connect()
     wire.far.greeting = greeting
     return wire
@@ -122,17 +124,17 @@ def _greeted(greeting: Greeting) -> Wire:
 def test_a_stale_hello_is_refused(late: int) -> None:
     """More than FRESHNESS before or after the module's time."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
-    admitted(offered, wire.far.greeting, NOW + late + (-1 if late > 0 else 1))
+    offered = PEERS.make_hello(wire)
+    verify_hello_at_module(offered, wire.far.greeting, NOW + late + (-1 if late > 0 else 1))
     with pytest.raises(HelloRefused):
-        admitted(offered, wire.far.greeting, NOW + late)
+        verify_hello_at_module(offered, wire.far.greeting, NOW + late)
 
 
 def test_an_operator_that_is_not_installed_is_refused() -> None:
     """The installed domain token decides."""
     wire = PEERS.connect()
     with pytest.raises(UnknownOperator):
-        verify_hello(PEERS.offer(wire).hello, wire.far.greeting, {}, NOW)
+        verify_hello(PEERS.make_hello(wire).hello, wire.far.greeting, {}, NOW)
 
 
 def test_a_hello_signed_with_another_key_is_refused() -> None:
@@ -145,21 +147,21 @@ def test_a_hello_signed_with_another_key_is_refused() -> None:
         stranger, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW
     )
     with pytest.raises(SignatureError):
-        admitted(offered, wire.far.greeting)
+        verify_hello_at_module(offered, wire.far.greeting)
 
 
 def _accept(wire: Wire, offered: PendingHandshake) -> bytes:
     return wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting).accept
 
 
-def _session(offered: PendingHandshake, accept: bytes, now: int = NOW) -> Session:
+def _verify_accept(offered: PendingHandshake, accept: bytes, now: int = NOW) -> Session:
     return offered.verify_response(accept, PEERS.members, now)
 
 
 def test_an_accept_of_a_non_member_is_refused() -> None:
     """Although its signature is valid."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     accept = _accept(wire, offered)
     with pytest.raises(NotAMember):
         offered.verify_response(accept, {}, NOW)
@@ -168,20 +170,20 @@ def test_an_accept_of_a_non_member_is_refused() -> None:
 def test_an_accept_signed_by_another_member_is_refused() -> None:
     """The module that sent the greeting must sign."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     wire.module.identity = PEERS.domain.identities[1]
     try:
         accept = _accept(wire, offered)
     finally:
         wire.module.identity = PEERS.domain.identities[0]
     with pytest.raises(SignatureError):
-        _session(offered, accept)
+        _verify_accept(offered, accept)
 
 
 def test_an_accept_that_names_another_module_is_refused() -> None:
     """It must name its signer."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     member = wire.module.member
     wire.module.member = PEERS.domain.members[1]
     try:
@@ -189,31 +191,31 @@ def test_an_accept_that_names_another_module_is_refused() -> None:
     finally:
         wire.module.member = member
     with pytest.raises(WrongModule):
-        _session(offered, accept)
+        _verify_accept(offered, accept)
 
 
 def test_an_accept_of_another_hello_is_refused() -> None:
     """A recorded accept is useless."""
     wire = PEERS.connect()
-    recorded = _accept(wire, PEERS.offer(wire))
+    recorded = _accept(wire, PEERS.make_hello(wire))
     with pytest.raises(SignatureError):
-        _session(PEERS.offer(wire), recorded)
+        _verify_accept(PEERS.make_hello(wire), recorded)
 
 
 def test_an_expired_accept_is_refused() -> None:
     """It gives no session."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     accept = _accept(wire, offered)
-    _session(offered, accept, NOW + PEERS.domain.lifetime - 1)
+    _verify_accept(offered, accept, NOW + PEERS.domain.lifetime - 1)
     with pytest.raises(SessionExpired):
-        _session(offered, accept, NOW + PEERS.domain.lifetime)
+        _verify_accept(offered, accept, NOW + PEERS.domain.lifetime)
 
 
 def test_a_replayed_hello_does_not_reveal_the_session_key() -> None:
     """It opens only with the private key of the hello."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     thief = PendingHandshake(
         hello=offered.hello,
         operator=offered.operator,
@@ -221,7 +223,7 @@ def test_a_replayed_hello_does_not_reveal_the_session_key() -> None:
         ephemeral=RecipientKey.generate(PEERS.randomness),
     )
     with pytest.raises(SealError):
-        _session(thief, _accept(wire, offered))
+        _verify_accept(thief, _accept(wire, offered))
 
 
 def test_a_hello_with_an_invalid_public_key_is_refused() -> None:
@@ -241,19 +243,19 @@ def test_a_hello_with_an_invalid_public_key_is_refused() -> None:
 def test_a_flipped_bit_is_refused(data: st.DataObject) -> None:
     """In hello and accept."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     accept = bytearray(_accept(wire, offered))
     hello = bytearray(offered.hello)
     target = data.draw(st.sampled_from([hello, accept]))
     bit = data.draw(st.integers(0, len(target) * 8 - 1))
     target[bit // 8] ^= 1 << bit % 8
     with pytest.raises(Refusal):
-        _both(wire, offered, bytes(hello), bytes(accept))
+        _verify_hello_and_accept(wire, offered, bytes(hello), bytes(accept))
 
 
-def _both(wire: Wire, offered: PendingHandshake, hello: bytes, accept: bytes) -> None:
+def _verify_hello_and_accept(wire: Wire, offered: PendingHandshake, hello: bytes, accept: bytes) -> None:
     verify_hello(hello, wire.far.greeting, PEERS.modules[0].operators, NOW)
-    _session(offered, accept)
+    _verify_accept(offered, accept)
 
 
 @given(st.binary(max_size=200))
@@ -263,12 +265,12 @@ def test_garbage_is_refused(garbage: bytes) -> None:
     with pytest.raises(Refusal):
         verify_hello(garbage, wire.far.greeting, PEERS.modules[0].operators, NOW)
     with pytest.raises(Refusal):
-        _session(PEERS.offer(wire), garbage)
+        _verify_accept(PEERS.make_hello(wire), garbage)
 
 
 def test_another_version_is_refused() -> None:
     """The first byte is the version."""
     wire = PEERS.connect()
-    offered = PEERS.offer(wire)
+    offered = PEERS.make_hello(wire)
     with pytest.raises(FormatError):
         verify_hello(b"\x02" + offered.hello[1:], wire.far.greeting, PEERS.modules[0].operators, NOW)

@@ -14,7 +14,7 @@ Event = TypeVar("Event", bound=Enum)
 SPECIFICATION = Path(__file__).parents[5] / "spec" / "module-session.md"
 
 
-def printed(title: str, transitions: Mapping[tuple[State, Event], State], events: type[Event]) -> str:
+def format_life_cycle_table(title: str, transitions: Mapping[tuple[State, Event], State], events: type[Event]) -> str:
     """Return the table of a life cycle, without the final state."""
     names = [event.value.removesuffix(" of the attach") for event in events]
     rows = [f"| {title} | {' | '.join(names)} |", "|---" * (len(names) + 1) + "|"]
@@ -28,8 +28,10 @@ def printed(title: str, transitions: Mapping[tuple[State, Event], State], events
 @pytest.mark.parametrize(
     "table",
     [
-        printed("Operator's end", operator_connection.TRANSITIONS, operator_connection.ClientConnectionTransition),
-        printed("Module's end", connection.TRANSITIONS, connection.ConnectionTransition),
+        format_life_cycle_table(
+            "Operator's end", operator_connection.TRANSITIONS, operator_connection.ClientConnectionTransition
+        ),
+        format_life_cycle_table("Module's end", connection.TRANSITIONS, connection.ConnectionTransition),
     ],
     ids=["operator", "module"],
 )

@@ -115,7 +115,7 @@ REQUESTS: list[Request] = [
     Negotiate(b"hello"),
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
-ANSWERS: list[Response] = [
+RESPONSES: list[Response] = [
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
     PublicIdentity(bytes(32), b"mldsa", b"sealing", RootSecretStorageKind.FILE, "fingerprint"),
@@ -183,7 +183,7 @@ def test_calls_round_trip(request_: Request) -> None:
     assert messages.decode_call(messages.encode_call(7, request_)) == messages.NumberedRequest(7, request_)
 
 
-@pytest.mark.parametrize("answer", ANSWERS, ids=lambda value: type(value).__name__)
+@pytest.mark.parametrize("answer", RESPONSES, ids=lambda value: type(value).__name__)
 def test_replies_round_trip(answer: Response) -> None:
     """Decoding returns the encoded reply."""
     assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.NumberedResponse(7, answer)
@@ -192,7 +192,7 @@ def test_replies_round_trip(answer: Response) -> None:
 def test_every_message_is_tested() -> None:
     """Add new messages here too."""
     assert {type(one) for one in REQUESTS} == set(get_args(Request))
-    assert {type(one) for one in ANSWERS} == set(get_args(Response))
+    assert {type(one) for one in RESPONSES} == set(get_args(Response))
 
 
 @pytest.mark.parametrize("number", sorted(REFUSAL_CLASSES_BY_WIRE_CODE))
@@ -209,7 +209,7 @@ def test_an_unknown_refusal_is_a_refusal() -> None:
     assert messages.build_error_response(WrongBody("x")) == ErrorResponse(44, "x")
 
 
-def test_an_answer_of_the_wrong_type_is_refused() -> None:
+def test_a_response_of_the_wrong_type_is_rejected() -> None:
     """With FormatError."""
     assert messages.expect_response(
         GenesisSignatureResponse, GenesisSignatureResponse(b"signature")

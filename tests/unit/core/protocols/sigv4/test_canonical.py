@@ -19,7 +19,7 @@ HOST = "xks.example.org"
         "/kms/xks/v1/keys/../encrypt",
     ],
 )
-def test_a_proxy_verifies_what_we_sign(path: str) -> None:
+def test_a_proxy_verifies_our_signature(path: str) -> None:
     """Also if an external key is called as a way up in the path."""
     request = AWSRequest(method="POST", url=f"https://{HOST}{path}", data=b"{}", headers={"Host": HOST})
     SigV4Auth(Credentials("AKIA", "secret"), "kms-xks-proxy", "eu-central-1").add_auth(request)

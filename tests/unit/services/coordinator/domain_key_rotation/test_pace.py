@@ -9,7 +9,7 @@ from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SimClock
 
 
-def clocked() -> RewrapRateLimiter:
+def make_rate_limiter() -> RewrapRateLimiter:
     """Return a pace in virtual time."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, SimLoop)
@@ -21,7 +21,7 @@ def test_the_limit_holds_for_all_workers_together(limit: int) -> None:
     """Four workers request pages of 64 keys for ten seconds. The rate stays just below the limit."""
 
     async def scenario() -> int:
-        pace = clocked()
+        pace = make_rate_limiter()
         pace.limit = limit
         begun = 0
 
@@ -46,7 +46,7 @@ def test_without_a_limit_nothing_waits() -> None:
     """Every page starts at once."""
 
     async def scenario() -> float:
-        pace = clocked()
+        pace = make_rate_limiter()
         for _ in range(1000):
             await pace.acquire(64)
         return asyncio.get_running_loop().time()
@@ -58,7 +58,7 @@ def test_the_rate_covers_the_last_second() -> None:
     """Older progress is forgotten, and the number of remaining keys never becomes negative."""
 
     async def scenario() -> tuple[list[int], int]:
-        pace = clocked()
+        pace = make_rate_limiter()
         pace.remaining_keys = 150
         rates = []
         for _ in range(4):

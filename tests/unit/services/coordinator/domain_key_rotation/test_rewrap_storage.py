@@ -15,7 +15,7 @@ from tests.simulators.simulated_host import SimClock
 PAGE: list[Any] = [None] * 5
 
 
-class Slow:
+class SlowRepository:
     """A repository whose transactions take a second."""
 
     def __init__(self, *, others_wait: bool = False) -> None:
@@ -31,7 +31,7 @@ class Slow:
         return RewrapResult(len(moved), self.others_wait)
 
 
-async def stored(writer: Slow, pages: int) -> None:
+async def store_pages(writer: SlowRepository, pages: int) -> None:
     """Store this number of pages as fast as they are accepted."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, SimLoop)
@@ -46,8 +46,8 @@ async def stored(writer: Slow, pages: int) -> None:
 
 def test_waiting_pages_are_stored_together() -> None:
     """Every key is stored, in fewer transactions than pages, of bounded size."""
-    writer = Slow()
-    simulate(lambda: stored(writer, 200), 1)
+    writer = SlowRepository()
+    simulate(lambda: store_pages(writer, 200), 1)
     assert sum(writer.sizes) == 200 * len(PAGE)
     assert len(writer.sizes) < 20
     assert max(writer.sizes) <= 17 * len(PAGE)
@@ -56,8 +56,8 @@ def test_waiting_pages_are_stored_together() -> None:
 @pytest.mark.parametrize(("others_wait", "between"), [(False, 1.0), (True, 2.0)])
 def test_other_writers_get_their_turn(others_wait: bool, between: float) -> None:  # noqa: FBT001, a parameter
     """If they waited, the database stays idle for as long as the transaction took."""
-    writer = Slow(others_wait=others_wait)
-    simulate(lambda: stored(writer, 300), 1)
+    writer = SlowRepository(others_wait=others_wait)
+    simulate(lambda: store_pages(writer, 300), 1)
     gaps = [later - earlier for earlier, later in zip(writer.begun[:-1], writer.begun[1:], strict=True)]
     assert gaps == pytest.approx([between] * len(gaps))
     assert len(gaps) > 2
@@ -66,10 +66,10 @@ def test_other_writers_get_their_turn(others_wait: bool, between: float) -> None
 def test_an_error_ends_the_pass() -> None:
     """The producer of pages gets the error."""
 
-    class Broken(Slow):
+    class Broken(SlowRepository):
         async def rewrap(self, _rotation: int, moved: Sequence[RewrapOutcome], _now: int) -> RewrapResult:
             raise RepositoryUnavailable("the database failed")
 
     with pytest.raises(ExceptionGroup) as failed:
-        simulate(lambda: stored(Broken(), 300), 1)
+        simulate(lambda: store_pages(Broken(), 300), 1)
     assert failed.group_contains(RepositoryUnavailable)

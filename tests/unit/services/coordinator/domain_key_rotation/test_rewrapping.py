@@ -78,7 +78,7 @@ class FakeFrameClient:
         return encode_rewrap_response(tuple(self.answer(decode_rewrap_request(content).records)), 0)
 
 
-def sealed(resting: WrappedKeyRecord) -> KeyRewrapResult:
+def make_rewrapped_key(resting: WrappedKeyRecord) -> KeyRewrapResult:
     """Return the answer of an honest module."""
     number = int(resting.head.removeprefix(b"head "))
     key = KeyId(f"key-{number:06}")
@@ -86,13 +86,13 @@ def sealed(resting: WrappedKeyRecord) -> KeyRewrapResult:
     return KeyRewrapResult(KeyChange(key, *owner, sha256(resting.head), b"new " + resting.head, NEW))
 
 
-def honest(records: tuple[WrappedKeyRecord, ...]) -> list[KeyRewrapResult]:
+def respond_honestly(records: tuple[WrappedKeyRecord, ...]) -> list[KeyRewrapResult]:
     """Answer honestly."""
-    return [sealed(one) for one in records]
+    return [make_rewrapped_key(one) for one in records]
 
 
-def passed(
-    repository: FakeRepository, answer: Answer = honest, may_go_on: Callable[[], bool] = lambda: True
+def run_one_pass(
+    repository: FakeRepository, answer: Answer = respond_honestly, may_go_on: Callable[[], bool] = lambda: True
 ) -> Rewrapper:
     """Run one pass."""
     clock = SettableClock()
@@ -107,7 +107,7 @@ def passed(
 def test_a_pass_rewraps_every_key(keys: int) -> None:
     """Any number of keys is listed in bounded parts."""
     repository = FakeRepository(keys)
-    rewrapping = passed(repository)
+    rewrapping = run_one_pass(repository)
     assert repository.waiting == {}
     assert sum(repository.written) == keys
     assert max(repository.pages, default=0) <= KEYS_PER_LISTING
@@ -119,7 +119,7 @@ def test_refused_records_are_counted_and_skipped() -> None:
     """All others are rewrapped."""
     repository = FakeRepository(PAGE)
     refusal = KeyRewrapResult(refusal_number=RecordError.number)
-    rewrapping = passed(repository, lambda records: [refusal, *honest(records[1:])])
+    rewrapping = run_one_pass(repository, lambda records: [refusal, *respond_honestly(records[1:])])
     assert (len(repository.waiting), rewrapping.rejected_count) == (1, 1)
     assert not asyncio.run(rewrapping.is_complete((OLD,)))
 
@@ -128,20 +128,20 @@ def test_keys_left_behind_count_as_done() -> None:
     """A key marked for shredding is unchanged, but not refused."""
     repository = FakeRepository(PAGE)
     left = KeyRewrapResult(left_behind=True)
-    assert passed(repository, lambda records: [left, *honest(records[1:])]).rejected_count == 0
+    assert run_one_pass(repository, lambda records: [left, *respond_honestly(records[1:])]).rejected_count == 0
     assert repository.waiting == {}
 
 
 @pytest.mark.parametrize(
     "answer",
-    [lambda records: honest(records)[:-1], lambda records: honest(records)[::-1]],
+    [lambda records: respond_honestly(records)[:-1], lambda records: respond_honestly(records)[::-1]],
     ids=["too few outcomes", "outcomes of other keys"],
 )
-def test_a_wrong_answer_ends_the_pass(answer: Answer) -> None:
+def test_a_wrong_response_ends_the_pass(answer: Answer) -> None:
     """Nothing of the page is stored."""
     repository = FakeRepository(PAGE)
     with pytest.raises(FormatError):
-        passed(repository, answer)
+        run_one_pass(repository, answer)
     assert repository.written == []
 
 
@@ -166,7 +166,7 @@ def test_a_key_whose_token_changed_is_skipped() -> None:
     """The others of its page are stored one by one."""
     repository = FakeRepository(5)
     repository.lies = {KeyId("key-000002")}
-    rewrapping = passed(repository)
+    rewrapping = run_one_pass(repository)
     assert set(repository.waiting) == repository.lies
     assert repository.written == [1, 1, 1, 1]
     assert rewrapping.rejected_count == 1
@@ -181,12 +181,12 @@ def test_a_pass_stops_when_it_must() -> None:
         begun.append(None)
         return len(begun) <= 3
 
-    passed(repository, may_go_on=may_go_on)
+    run_one_pass(repository, may_go_on=may_go_on)
     assert len(repository.waiting) == 17 * PAGE
     assert sum(repository.written) == 3 * PAGE
 
 
-class Timed:
+class TimedModules:
     """Modules that take 10 ms for a frame, with or without customers."""
 
     def __init__(self, modules: int, meanwhile: int) -> None:
@@ -196,7 +196,7 @@ class Timed:
         self.at_once = 0
         self.most = 0
 
-    def served(self, _frame: int) -> int:
+    def count_customer_requests(self, _frame: int) -> int:
         """Return how many customers' requests a module executed before a frame."""
         return self.meanwhile
 
@@ -208,27 +208,35 @@ class Timed:
         self.most = max(self.most, self.at_once)
         await asyncio.sleep(0.01)
         self.at_once -= 1
-        return encode_rewrap_response(tuple(honest(decode_rewrap_request(content).records)), self.served(frame))
+        return encode_rewrap_response(
+            tuple(respond_honestly(decode_rewrap_request(content).records)), self.count_customer_requests(frame)
+        )
 
 
-class TimedInTurns(Timed):
+class AlternatelyBusyModules(TimedModules):
     """Modules of which every other one has customers."""
 
-    def served(self, frame: int) -> int:
+    def count_customer_requests(self, frame: int) -> int:
         """Return some for every other frame."""
         return frame % 2
 
 
 @pytest.mark.parametrize(
     ("timed", "modules", "meanwhile", "seconds"),
-    [(Timed, 1, 0, 0.2), (Timed, 1, 5, 1.0), (Timed, 2, 0, 0.1), (Timed, 2, 5, 0.5), (TimedInTurns, 2, 1, 0.5)],
+    [
+        (TimedModules, 1, 0, 0.2),
+        (TimedModules, 1, 5, 1.0),
+        (TimedModules, 2, 0, 0.1),
+        (TimedModules, 2, 5, 0.5),
+        (AlternatelyBusyModules, 2, 1, 0.5),
+    ],
 )
-def test_modules_rest_while_they_have_customers(
-    timed: type[Timed], modules: int, meanwhile: int, seconds: float
+def test_rewrapping_backs_off_while_modules_serve_customers(
+    timed: type[TimedModules], modules: int, meanwhile: int, seconds: float
 ) -> None:
     """Each processes one frame at a time. If any has customers, all rest four times as long as a frame takes."""
 
-    async def scenario() -> Timed:
+    async def scenario() -> TimedModules:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimLoop)
         clock, repository, frame_client = SimClock(loop), FakeRepository(20 * PAGE), timed(modules, meanwhile)
@@ -249,7 +257,7 @@ def test_modules_rest_while_they_have_customers(
 def test_frames_grow_while_modules_are_idle() -> None:
     """They are large after a second without customers, and small again after the next request."""
 
-    class Noting(Timed):
+    class Noting(TimedModules):
         async def send_to_any_module(self, content: bytes) -> bytes:
             sizes.append((asyncio.get_running_loop().time() - begun[0], len(decode_rewrap_request(content).records)))
             self.meanwhile = 1 if len(sizes) == comes else 0

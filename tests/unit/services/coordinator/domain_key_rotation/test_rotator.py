@@ -42,7 +42,7 @@ from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEn
 from tests.simulators.simulated_host import SeededRandomness
 
 
-class Rotating:
+class RotationScenario:
     """A coordinator with rotations, and an officer who signs orders."""
 
     def __init__(
@@ -52,16 +52,18 @@ class Rotating:
         self.kept = kept
         self.handler = handler
 
-    async def signed(self, action: RotationAction, limit: int = 0, **told: object) -> RotationCommandRequest:
+    async def make_signed_command(
+        self, action: RotationAction, limit: int = 0, **told: object
+    ) -> RotationCommandRequest:
         """Return a signed order for the current rotation, or for another status."""
         domain, status = self.world.domain, replace(await self.handler.read_status(), **told)
         return sign_rotation_command(status, action, domain.operators["officer"].id, domain.keys["officer"], limit)
 
-    async def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
+    async def send_command(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order and return the new status."""
-        return await self.handler.execute_rotation_command(await self.signed(action, limit))
+        return await self.handler.execute_rotation_command(await self.make_signed_command(action, limit))
 
-    async def at(self, stage: str) -> RotationStatus:
+    async def wait_for_stage(self, stage: str) -> RotationStatus:
         """Wait for a stage and return the status."""
         while (status := await self.handler.read_status()).stage != stage:  # noqa: ASYNC110 - as who asks does
             await asyncio.sleep(0.1)
@@ -69,43 +71,43 @@ class Rotating:
 
     async def install(self, change: DomainChange) -> DomainKeyId:
         """Install a change at every member and return the newest domain key."""
-        await self.world.install(self.world.request(change))
+        await self.world.install(self.world.make_install_request(change))
         return self.world.state.newest_key_id
 
     async def retire(self, key: DomainKeyId) -> None:
         """Retire a domain key once sessions under it have expired."""
-        self.settle()
+        self.wait_for_session_expiry()
         await self.install(RetireDomainKey(key))
         self.world.domain.clock.time += self.world.state.parameters.retirement_ms
 
     async def drop(self, key: DomainKeyId) -> None:
         """Drop a domain key at every member."""
-        await self.install(DropDomainKey(key, self.world.domain.offers(key), ()))
+        await self.install(DropDomainKey(key, self.world.domain.collect_proposed_sealing_keys(key), ()))
 
-    def settle(self) -> None:
+    def wait_for_session_expiry(self) -> None:
         """Wait until sessions under the old domain key have expired."""
         self.world.domain.clock.time += SESSION_RENEWAL_MS
 
-    async def keep_records(self, count: int = 1) -> None:
+    async def store_records(self, count: int = 1) -> None:
         """Store customers' keys under the newest domain key."""
         front = FrontEnd(self.world.domain)
         for _ in range(count):
-            (outcome,) = front.submit(front.item("CreateKey", b"{}"))
+            (outcome,) = front.submit(front.make_work_item("CreateKey", b"{}"))
             assert outcome.change is not None
             await self.world.keys.apply(outcome.change)
 
-    async def keep_shredded(self) -> KeyId:
+    async def store_shredded_key(self) -> KeyId:
         """Store a key that is marked for shredding."""
         front = FrontEnd(self.world.domain)
         key = front.create(Policy=SHREDDABLE_POLICY)
-        front.answer("Keystead.ShredKey", {"KeyId": key}, front.records[key])
+        front.call_successfully("Keystead.ShredKey", {"KeyId": key}, front.records[key])
         sealed, state = front.records[key], self.world.state
         tokens = tuple([KeyTokenChange(number, state.newest_key_id, token) for number, token in sealed.tokens.items()])
         change = KeyChange(key, ACCOUNT, REGION, b"", sealed.head, state.newest_key_id, tokens, sealed.attachments)
         await self.world.keys.apply(KeyTransaction((change,)))
         return key
 
-    async def write_again(self, key: KeyId) -> None:
+    async def rewrite_metadata(self, key: KeyId) -> None:
         """Have a module write the next generation of a key's metadata record."""
         record = await self.world.keys.get_record(key)
         assert record is not None
@@ -116,7 +118,7 @@ class Rotating:
         await self.world.keys.apply(KeyTransaction((change,)))
 
 
-async def rotating(world: CoordinationWorld, *, alone: bool = False) -> Rotating:
+async def start_rotation_scenario(world: CoordinationWorld, *, alone: bool = False) -> RotationScenario:
     """Start a coordinator with rotations; with ``alone``, it may change the domain without other signatures."""
     kept = MemoryRotationRepository()
     world.keys = MemoryKeyRepository(kept)
@@ -125,22 +127,22 @@ async def rotating(world: CoordinationWorld, *, alone: bool = False) -> Rotating
     around = RotationResources(
         keys=world.keys, rotations=kept, latency=lambda: 0.001, seen=lambda _: None, modules=names
     )
-    network, clock = world.network.of(process), world.domain.clock
+    network, clock = world.network.make_node(process), world.domain.clock
     identity = OperatorIdentity(operator=world.domain.operators["carrier"].id, key=world.domain.keys["carrier"])
     if alone:
-        identity = await governing(world)
+        identity = await add_governing_operator(world)
     dice = SeededRandomness(world.seed, "rotator")
     handler = start_rotation(process, world.coordinator, around, network, identity, clock, dice, world.report)
-    return Rotating(world, kept, handler)
+    return RotationScenario(world, kept, handler)
 
 
-async def governing(world: CoordinationWorld) -> OperatorIdentity:
+async def add_governing_operator(world: CoordinationWorld) -> OperatorIdentity:
     """Return a new operator that may carry, and may change the domain alone, like the officer."""
     key = OperatorKey.generate(world.domain.randomness, "machine")
     machine = Operator.from_public_key("machine", key.public_key, frozenset({Permission.GOVERN, Permission.CARRY}))
     either = tuple(sorted((machine.id, world.domain.operators["officer"].id)))
-    await world.install(world.request(AddOperator(machine)))
-    await world.install(world.request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
+    await world.install(world.make_install_request(AddOperator(machine)))
+    await world.install(world.make_install_request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
     return OperatorIdentity(operator=machine.id, key=key)
 
 
@@ -148,15 +150,15 @@ def test_a_domain_key_in_use_cannot_be_retired() -> None:
     """Customers' keys and earlier sessions still depend on it."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         old = await rotation.install(AddDomainKey())
-        await rotation.keep_records()
+        await rotation.store_records()
         await rotation.install(AddDomainKey())
         with pytest.raises(DropDenied, match="keys still depend"):
             await rotation.retire(old)
-        await rotation.order(RotationAction.BEGIN)
+        await rotation.send_command(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
-        await rotation.at("resealed")
+        await rotation.wait_for_stage("resealed")
         with pytest.raises(DropDenied, match="sessions may still use it: try again in 1 s"):
             await rotation.install(RetireDomainKey(old))
         await rotation.retire(old)
@@ -168,14 +170,14 @@ def test_a_drop_requires_a_backup_after_the_rewrap() -> None:
     """Keys in older backups would become unreadable."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         old = await rotation.install(AddDomainKey())
-        await rotation.keep_records()
-        await rotation.order(RotationAction.BEGIN)
+        await rotation.store_records()
+        await rotation.send_command(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
-        await rotation.at("resealed")
+        await rotation.wait_for_stage("resealed")
         await rotation.retire(old)
-        await rotation.at("retired")
+        await rotation.wait_for_stage("retired")
         world.domain.clock.time += world.state.parameters.retirement_ms
         with pytest.raises(DropDenied, match=r"^there is no backup"):
             await rotation.drop(old)
@@ -185,7 +187,7 @@ def test_a_drop_requires_a_backup_after_the_rewrap() -> None:
             await rotation.drop(old)
         rotation.kept.backups.append((now, frozenset({world.state.newest_key_id})))
         await rotation.drop(old)
-        await rotation.at("dropped")
+        await rotation.wait_for_stage("dropped")
 
     run_coordination_scenario(scenario)
 
@@ -194,15 +196,15 @@ def test_a_shredded_key_does_not_block_a_drop_when_its_record_changes() -> None:
     """Related keys cause such changes even after the retirement. The key is then marked as left behind again."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         old = await rotation.install(AddDomainKey())
-        key = await rotation.keep_shredded()
-        await rotation.order(RotationAction.BEGIN)
+        key = await rotation.store_shredded_key()
+        await rotation.send_command(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
-        await rotation.at("resealed")
+        await rotation.wait_for_stage("resealed")
         await rotation.retire(old)
-        await rotation.at("retired")
-        await rotation.write_again(key)
+        await rotation.wait_for_stage("retired")
+        await rotation.rewrite_metadata(key)
         assert await world.keys.count_keys_under_domain_key(old) == RemainingKeyCounts(1, 0)
         await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
         assert await world.keys.count_keys_under_domain_key(old) == RemainingKeyCounts(0, 1)
@@ -217,7 +219,7 @@ def test_an_event_does_not_apply_to_a_newer_rotation() -> None:
     """Another coordinator ends the rotation in the meantime, and starts the next one."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         keys = [await rotation.install(AddDomainKey())]
         fence, fenced = world.keys.block_writes, list[DomainKeyId]()
 
@@ -231,10 +233,10 @@ def test_an_event_does_not_apply_to_a_newer_rotation() -> None:
             await fence(key)
 
         world.keys.block_writes = fence_slowly
-        await rotation.order(RotationAction.BEGIN)
+        await rotation.send_command(RotationAction.BEGIN)
         keys.append(await rotation.install(AddDomainKey()))
         await rotation.install(AddDomainKey())
-        assert (await rotation.at("resealed")).number == 2
+        assert (await rotation.wait_for_stage("resealed")).number == 2
         assert fenced == [keys[0], *keys]
 
     run_coordination_scenario(scenario)
@@ -249,10 +251,10 @@ def test_a_drop_requires_a_rotation(orders: Sequence[RotationAction], dropped: i
     """A retirement alone does not prove that a backup contains the rewrapped records."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         keys = [await rotation.install(AddDomainKey())]
         for action in orders:
-            await rotation.order(action)
+            await rotation.send_command(action)
         keys += [await rotation.install(AddDomainKey()) for _ in range(2)]
         await rotation.retire(keys[dropped])
         with pytest.raises(DropDenied, match="no rotation has replaced"):
@@ -261,34 +263,34 @@ def test_a_drop_requires_a_rotation(orders: Sequence[RotationAction], dropped: i
     run_coordination_scenario(scenario)
 
 
-def test_each_order_is_executed_once_and_for_its_rotation() -> None:
+def test_each_command_is_executed_once_and_only_for_its_rotation() -> None:
     """A replayed order, or one for another domain, changes nothing."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         with pytest.raises(RotationDenied, match="no domain key yet"):
-            await rotation.order(RotationAction.BEGIN)
+            await rotation.send_command(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
-        begin = await rotation.signed(RotationAction.BEGIN)
+        begin = await rotation.make_signed_command(RotationAction.BEGIN)
         await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="has not ended"):
-            await rotation.order(RotationAction.BEGIN)
+            await rotation.send_command(RotationAction.BEGIN)
         with pytest.raises(WrongDomain):
             await rotation.handler.execute_rotation_command(
-                await rotation.signed(RotationAction.ABORT, domain=DomainId(bytes(32)))
+                await rotation.make_signed_command(RotationAction.ABORT, domain=DomainId(bytes(32)))
             )
-        pause = await rotation.signed(RotationAction.PAUSE)
+        pause = await rotation.make_signed_command(RotationAction.PAUSE)
         assert (await rotation.handler.execute_rotation_command(pause)).paused
-        assert not (await rotation.order(RotationAction.RESUME)).paused
+        assert not (await rotation.send_command(RotationAction.RESUME)).paused
         with pytest.raises(RotationDenied, match="has changed since"):
             await rotation.handler.execute_rotation_command(pause)
-        aborted = await rotation.order(RotationAction.ABORT)
+        aborted = await rotation.send_command(RotationAction.ABORT)
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
         with pytest.raises(RotationDenied, match="is not the next one"):
             await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="no domain key rotation is in progress"):
-            await rotation.order(RotationAction.PAUSE)
-        assert (await rotation.order(RotationAction.BEGIN)).number == 2
+            await rotation.send_command(RotationAction.PAUSE)
+        assert (await rotation.send_command(RotationAction.BEGIN)).number == 2
 
     run_coordination_scenario(scenario)
 
@@ -298,14 +300,14 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
     """Frames in progress are stored, and no other frame starts."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation, keys = await rotating(world), 10 * KEYS_PER_BATCH_WHILE_BUSY
+        rotation, keys = await start_rotation_scenario(world), 10 * KEYS_PER_BATCH_WHILE_BUSY
         await rotation.install(AddDomainKey())
-        await rotation.keep_records(keys)
-        await rotation.order(RotationAction.BEGIN)
-        await rotation.order(RotationAction.THROTTLE, limit=KEYS_PER_BATCH_WHILE_BUSY)
+        await rotation.store_records(keys)
+        await rotation.send_command(RotationAction.BEGIN)
+        await rotation.send_command(RotationAction.THROTTLE, limit=KEYS_PER_BATCH_WHILE_BUSY)
         await rotation.install(AddDomainKey())
-        await rotation.at("resealing")
-        await rotation.order(action)
+        await rotation.wait_for_stage("resealing")
+        await rotation.send_command(action)
         await asyncio.sleep(60)
         status = await rotation.handler.read_status()
         assert status.stage == stage
@@ -318,16 +320,16 @@ def test_a_coordinator_that_may_govern_alone_completes_rotations() -> None:
     """It waits only until sessions have expired. The next rotation takes over the old domain keys."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world, alone=True)
+        rotation = await start_rotation_scenario(world, alone=True)
         await rotation.install(AddDomainKey())
-        await rotation.keep_records()
+        await rotation.store_records()
         for number in (1, 2):
-            assert (await rotation.order(RotationAction.BEGIN)).number == number
-            await rotation.at("resealed")
+            assert (await rotation.send_command(RotationAction.BEGIN)).number == number
+            await rotation.wait_for_stage("resealed")
             await asyncio.sleep(5)
             assert (await rotation.handler.read_status()).stage == "resealed"
-            rotation.settle()
-            assert set((await rotation.at("retired")).old) == world.state.retired_key_ids
+            rotation.wait_for_session_expiry()
+            assert set((await rotation.wait_for_stage("retired")).old) == world.state.retired_key_ids
 
     run_coordination_scenario(scenario)
 
@@ -336,23 +338,35 @@ def test_a_rotation_reports_that_it_waits_for_modules() -> None:
     """It continues once a module can create the token."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world, alone=True)
+        rotation = await start_rotation_scenario(world, alone=True)
         await rotation.install(AddDomainKey())
         for process in world.modules.values():
             process.kill()
-        await rotation.order(RotationAction.BEGIN)
+        await rotation.send_command(RotationAction.BEGIN)
         await asyncio.sleep(5)
         assert (await rotation.handler.read_status()).trouble == "no module is connected"
-        assert measured(rotation) == {"open": 1, "stuck": 1, "remaining_keys": 0, "active": 1, "retired": 0}
+        assert read_rotation_metrics(rotation) == {
+            "open": 1,
+            "stuck": 1,
+            "remaining_keys": 0,
+            "active": 1,
+            "retired": 0,
+        }
         for number in range(len(world.hosts)):
             await world.start_module(number)
-        assert (await rotation.at("resealed")).trouble == ""
-        assert measured(rotation) == {"open": 1, "stuck": 0, "remaining_keys": 0, "active": 2, "retired": 0}
+        assert (await rotation.wait_for_stage("resealed")).trouble == ""
+        assert read_rotation_metrics(rotation) == {
+            "open": 1,
+            "stuck": 0,
+            "remaining_keys": 0,
+            "active": 2,
+            "retired": 0,
+        }
 
     run_coordination_scenario(scenario)
 
 
-def measured(rotation: Rotating) -> dict[str, float]:
+def read_rotation_metrics(rotation: RotationScenario) -> dict[str, float]:
     """Return the metrics of the rotation."""
     return {
         "".join(sample.labels) or sample.metric.removeprefix("keystead_rotation_"): sample.value
@@ -364,14 +378,14 @@ def test_a_rotation_reports_missing_signatures_once() -> None:
     """This applies to the addition of a domain key and to the retirement of the old one."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation = await rotating(world)
+        rotation = await start_rotation_scenario(world)
         await rotation.install(AddDomainKey())
-        assert (await rotation.order(RotationAction.BEGIN)).new is None
+        assert (await rotation.send_command(RotationAction.BEGIN)).new is None
         (old,) = (await rotation.handler.read_status()).old
         await asyncio.sleep(5)
         new = await rotation.install(AddDomainKey())
-        assert (await rotation.at("resealed")).new == new
-        rotation.settle()
+        assert (await rotation.wait_for_stage("resealed")).new == new
+        rotation.wait_for_session_expiry()
         await asyncio.sleep(5)
         assert [fields["why"] for event, fields in world.events if event == "rotation_waits"] == [
             "the addition of a domain key requires a quorum's signatures: keystead domain request add-domain-key",

@@ -38,10 +38,10 @@ def test_a_token_is_installed_at_every_member() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        request = world.request()
+        request = world.make_install_request()
         installed = await world.install(request)
         assert (installed.version, world.versions) == (1, [1, 1])
-        assert world.published == {1: request.token}
+        assert world.published_tokens == {1: request.token}
         assert world.steps == STEPS
 
     run_coordination_scenario(scenario)
@@ -52,7 +52,7 @@ def test_the_repository_has_submitter_decision_and_installations() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request(by="carrier"))
+        await world.install(world.make_install_request(by="carrier"))
         (kept,) = await world.tokens.list_accepted_domain_tokens()
         (submission,) = world.tokens.submissions.values()
         assert kept.submitter == submission.submitter == world.domain.operators["carrier"].id
@@ -67,7 +67,7 @@ def test_the_repository_accepts_a_new_domain_key_before_modules_have_it() -> Non
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         assert world.admitted == {world.state.newest_key_id: [0, 0]}
 
     run_coordination_scenario(scenario)
@@ -79,18 +79,18 @@ def test_a_killed_coordinator_continues_the_installation(step: int, moment: str)
     """It is killed before and after each durable step. A repeated submission gets the same answer."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        request = world.request()
+        request = world.make_install_request()
         world.fatal = (step, moment)
         coordinator = await world.start_coordinator()
         asking = asyncio.ensure_future(world.install(request))
-        await world.until(lambda: not coordinator.alive)
+        await world.wait_until(lambda: not coordinator.alive)
         asking.cancel()
         world.fatal = None
         await world.start_coordinator()
         if step == 0 and moment == "before":
-            assert (await world.status()).in_flight is None
+            assert (await world.fetch_domain_status()).in_flight is None
             await world.install(request)
-        await world.until(lambda: world.published == {1: request.token})
+        await world.wait_until(lambda: world.published_tokens == {1: request.token})
         assert world.versions == [1, 1]
         assert len(world.admitted) == 1
 
@@ -103,8 +103,8 @@ def test_a_killed_module_continues_the_installation(step: int) -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        asking = asyncio.ensure_future(world.install(world.request()))
-        await world.until(lambda: len(world.steps) > step)
+        asking = asyncio.ensure_future(world.install(world.make_install_request()))
+        await world.wait_until(lambda: len(world.steps) > step)
         world.modules["module-2"].kill()
         await asyncio.sleep(3)
         await world.start_module(1)
@@ -120,9 +120,9 @@ def test_an_unreachable_member_blocks_the_change_visibly() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
         await world.start_coordinator()
-        asking = asyncio.ensure_future(world.install(world.request()))
+        asking = asyncio.ensure_future(world.install(world.make_install_request()))
         await asyncio.sleep(10)
-        status = await world.status()
+        status = await world.fetch_domain_status()
         assert not asking.done()
         assert (status.version, status.in_flight, status.stage) == (0, 1, "accepted")
         assert [(one.name, one.reachable) for one in status.modules if not one.reachable] == [("module-2", False)]
@@ -141,7 +141,7 @@ def test_the_status_includes_members_that_never_answered() -> None:
         world.modules["module-1"].kill()
         await world.start_coordinator()
         await asyncio.sleep(1)
-        (first, second) = (await world.status()).modules
+        (first, second) = (await world.fetch_domain_status()).modules
         assert (first.name, first.trouble) == ("module-1", "the module was never reachable")
         assert (second.name, second.reachable, second.version, second.trouble) == ("module-2", True, 0, "")
         assert second.incarnation == world.hosts[1].module.incarnation
@@ -155,14 +155,14 @@ def test_a_second_token_is_denied_during_an_installation() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
         await world.start_coordinator()
-        first, second = world.request(), world.request()
+        first, second = world.make_install_request(), world.make_install_request()
         asking = asyncio.ensure_future(world.install(first))
-        await world.until(lambda: "save promise" in world.steps)
+        await world.wait_until(lambda: "save promise" in world.steps)
         with pytest.raises(InstallationDenied, match="another token is being installed"):
             await world.install(second)
         await world.start_module(1)
         await asking
-        assert world.published == {1: first.token}
+        assert world.published_tokens == {1: first.token}
         decisions = [submission.decision for submission in world.tokens.submissions.values()]
         assert decisions == [SubmissionDecision.ACCEPTED, SubmissionDecision.IN_FLIGHT]
 
@@ -174,7 +174,7 @@ def test_a_token_that_is_submitted_twice_is_installed_once() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        request = world.request()
+        request = world.make_install_request()
         answers = [*await asyncio.gather(world.install(request), world.install(request)), await world.install(request)]
         assert [answer.version for answer in answers] == [1, 1, 1]
         assert world.steps == STEPS
@@ -187,11 +187,11 @@ def test_a_token_that_does_not_follow_is_denied() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        stale = world.request()
-        await world.install(world.request())
+        stale = world.make_install_request()
+        await world.install(world.make_install_request())
         with pytest.raises(InstallationDenied, match="not newer"):
             await world.install(stale)
-        elsewhere = ModuleDomain(1, seed=9).with_key()
+        elsewhere = ModuleDomain(1, seed=9).install_domain_key()
         foreign = elsewhere.propose(AddDomainKey())
         officer = world.domain.operators["officer"].id
         with pytest.raises(InstallationDenied, match="does not follow"):
@@ -207,15 +207,19 @@ def test_only_operators_that_may_govern_or_carry_can_submit() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         domain = world.domain
-        token, officer = world.request().token, domain.operators["officer"]
+        token, officer = world.make_install_request().token, domain.operators["officer"]
         with pytest.raises(UnknownOperator):
             await world.install(
                 sign_request_to_install_token(token, type(officer.id)(bytes(16)), domain.keys["officer"])
             )
         with pytest.raises(NotPermitted):
-            await world.install(world.request(by="front-end"))
+            await world.install(world.make_install_request(by="front-end"))
         with pytest.raises(SignatureError):
-            await world.install(InstallDomainTokenRequest(world.request().token, officer.id, world.request().signature))
+            await world.install(
+                InstallDomainTokenRequest(
+                    world.make_install_request().token, officer.id, world.make_install_request().signature
+                )
+            )
         with pytest.raises(FormatError):
             await world.install(sign_request_to_install_token(b"no token", officer.id, domain.keys["officer"]))
         assert not world.tokens.submissions
@@ -228,7 +232,7 @@ def test_a_token_that_modules_would_refuse_is_denied() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        request = world.request()
+        request = world.make_install_request()
         world.domain.clock.time += 3_600_001
         with pytest.raises(RequestExpired):
             await world.install(request)
@@ -245,14 +249,17 @@ def test_one_of_two_competing_coordinators_wins(seed: int) -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator("one")
         await world.start_coordinator("other")
-        asked = [world.install(world.request(), "one"), world.install(world.request(), "other")]
+        asked = [
+            world.install(world.make_install_request(), "one"),
+            world.install(world.make_install_request(), "other"),
+        ]
         answers = await asyncio.gather(*asked, return_exceptions=True)
-        await world.until(lambda: world.versions == [1, 1])
+        await world.wait_until(lambda: world.versions == [1, 1])
         won = [answer for answer in answers if not isinstance(answer, BaseException)]
         lost = [answer for answer in answers if isinstance(answer, BaseException)]
         assert [type(one) for one in lost] == [InstallationDenied]
         assert {host.module.membership.installed_domain.hash for host in world.hosts} == {won[0].token_hash}
-        await world.until(lambda: len(world.published) == 1)
+        await world.wait_until(lambda: len(world.published_tokens) == 1)
         assert len(await world.tokens.list_accepted_domain_tokens()) == 1
 
     run_coordination_scenario(scenario, seed)
@@ -264,14 +271,14 @@ def test_a_coordinator_finds_what_another_one_installed() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator("one")
         await world.start_coordinator("other")
-        await world.install(world.request(), "one")
+        await world.install(world.make_install_request(), "one")
         world.modules["module-1"].kill()
         await world.start_module(0)
         await asyncio.sleep(1)
-        status = await world.status("other")
+        status = await world.fetch_domain_status("other")
         assert (status.version, status.in_flight) == (1, None)
         assert [one.trouble for one in status.modules] == ["", ""]
-        assert (await world.install(world.request(), "other")).version == 2
+        assert (await world.install(world.make_install_request(), "other")).version == 2
 
     run_coordination_scenario(scenario)
 
@@ -280,17 +287,17 @@ def test_a_restored_coordinator_does_not_replace_installed_versions() -> None:
     """Modules report newer versions, so it sends out no token with the same or a lower version."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        old = world.request()
+        old = world.make_install_request()
         coordinator = await world.start_coordinator()
         for _ in range(2):
-            await world.install(world.request())
+            await world.install(world.make_install_request())
         coordinator.kill()
-        world.forget()
+        world.reset_repositories()
         await world.start_coordinator()
         await asyncio.sleep(1)
         with pytest.raises(InstallationDenied, match="not newer"):
             await world.install(old)
-        status = await world.status()
+        status = await world.fetch_domain_status()
         assert {one.trouble for one in status.modules} == {
             "the module has installed a token that this coordinator does not know"
         }
@@ -304,10 +311,10 @@ def test_a_removed_member_installs_the_removal_and_deletes_its_keys() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         removed = world.hosts[2].module
-        await world.install(world.request(RemoveMember(removed.identity.id)))
-        await world.until(lambda: world.versions == [2, 2, 2])
+        await world.install(world.make_install_request(RemoveMember(removed.identity.id)))
+        await world.wait_until(lambda: world.versions == [2, 2, 2])
         assert not removed.membership.installed_domain.keys
         assert all(host.module.membership.installed_domain.keys for host in world.hosts[:2])
 
@@ -320,7 +327,7 @@ def test_a_dead_member_can_be_removed() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         world.modules["module-3"].kill()
-        installed = await world.install(world.request(RemoveMember(world.hosts[2].module.identity.id)))
+        installed = await world.install(world.make_install_request(RemoveMember(world.hosts[2].module.identity.id)))
         assert (installed.version, world.versions) == (1, [1, 1, 0])
 
     run_coordination_scenario(scenario, modules=3)
@@ -333,9 +340,9 @@ def test_operators_and_rules_are_changed_in_the_same_way() -> None:
         await world.start_coordinator()
         key = OperatorKey.generate(world.domain.randomness, "auditor")
         auditor = Operator.from_public_key("auditor", key.public_key, frozenset({Permission.GOVERN}))
-        await world.install(world.request(AddOperator(auditor)))
+        await world.install(world.make_install_request(AddOperator(auditor)))
         either = tuple(sorted((auditor.id, world.domain.operators["officer"].id)))
-        await world.install(world.request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
+        await world.install(world.make_install_request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
         states = [host.module.membership.installed_domain.state for host in world.hosts]
         assert [state.find_operator(auditor.id) for state in states] == [auditor] * len(states)
         assert [state.rules for state in states] == [QuorumRules(OperatorThreshold(1, either))] * len(states)

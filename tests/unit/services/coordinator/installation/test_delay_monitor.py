@@ -19,10 +19,10 @@ from keystead.services.coordinator.installation.delay_monitor import (
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 
 DELAY_THRESHOLD_MS = 30_000
-BEGUN = 1_000_000
+START_TIME_MS = 1_000_000
 
 
-def module(number: int, *, waited_for: bool = False, trouble: str = "") -> ModuleStatus:
+def make_module_status(number: int, *, waited_for: bool = False, trouble: str = "") -> ModuleStatus:
     """Return the status of a module."""
     return ModuleStatus(
         ModuleId(bytes([number]) * 16),
@@ -33,50 +33,58 @@ def module(number: int, *, waited_for: bool = False, trouble: str = "") -> Modul
     )
 
 
-WAITING = DomainStatus(
+WAITING_STATUS = DomainStatus(
     DomainId(bytes(32)),
     3,
     bytes(32),
     4,
     "accepted",
-    (module(1), module(2, waited_for=True, trouble="no answer")),
-    BEGUN,
+    (make_module_status(1), make_module_status(2, waited_for=True, trouble="no answer")),
+    START_TIME_MS,
 )
 
 
 def test_an_installation_is_delayed_after_the_set_time() -> None:
     """The notice names each missing member and its trouble."""
-    assert detect_overdue_domain_change(WAITING, BEGUN + DELAY_THRESHOLD_MS - 1, DELAY_THRESHOLD_MS) is None
-    notice = detect_overdue_domain_change(WAITING, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
+    assert (
+        detect_overdue_domain_change(WAITING_STATUS, START_TIME_MS + DELAY_THRESHOLD_MS - 1, DELAY_THRESHOLD_MS) is None
+    )
+    notice = detect_overdue_domain_change(WAITING_STATUS, START_TIME_MS + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
     assert notice is not None
-    assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED_EVENT, 4, "accepted", BEGUN)
+    assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED_EVENT, 4, "accepted", START_TIME_MS)
     assert [(one.name, one.trouble) for one in notice.waiting_for] == [("module-2", "no answer")]
-    quiet = msgspec.structs.replace(WAITING, in_flight=None, stage="", begun=None)
-    assert detect_overdue_domain_change(quiet, BEGUN + 10 * DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) is None
+    quiet = msgspec.structs.replace(WAITING_STATUS, in_flight=None, stage="", begun=None)
+    assert detect_overdue_domain_change(quiet, START_TIME_MS + 10 * DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) is None
 
 
 @pytest.mark.parametrize(
     ("later", "new"),
     [
-        (WAITING, False),
-        (msgspec.structs.replace(WAITING, stage="spreading"), True),
-        (msgspec.structs.replace(WAITING, in_flight=5), True),
-        (msgspec.structs.replace(WAITING, modules=(module(1, waited_for=True),)), True),
-        (msgspec.structs.replace(WAITING, modules=(module(2, waited_for=True, trouble="refused"),)), True),
-        (msgspec.structs.replace(WAITING, modules=WAITING.modules[::-1]), False),
+        (WAITING_STATUS, False),
+        (msgspec.structs.replace(WAITING_STATUS, stage="spreading"), True),
+        (msgspec.structs.replace(WAITING_STATUS, in_flight=5), True),
+        (msgspec.structs.replace(WAITING_STATUS, modules=(make_module_status(1, waited_for=True),)), True),
+        (
+            msgspec.structs.replace(
+                WAITING_STATUS, modules=(make_module_status(2, waited_for=True, trouble="refused"),)
+            ),
+            True,
+        ),
+        (msgspec.structs.replace(WAITING_STATUS, modules=WAITING_STATUS.modules[::-1]), False),
     ],
 )
 def test_the_same_delay_is_reported_once(later: DomainStatus, *, new: bool) -> None:
     """A change of version, stage, members or trouble is reported again."""
     first, second = (
-        detect_overdue_domain_change(one, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) for one in (WAITING, later)
+        detect_overdue_domain_change(one, START_TIME_MS + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
+        for one in (WAITING_STATUS, later)
     )
     assert second is not None
     assert is_notification_new(second, None)
     assert is_notification_new(second, first) is new
 
 
-class Notified:
+class NotificationRecorder:
     """Records notices and figures."""
 
     def __init__(self) -> None:
@@ -88,9 +96,9 @@ class Notified:
         self.observed.append([status.in_flight, delayed is not None])
 
 
-async def watched(world: CoordinationWorld) -> Notified:
+async def start_monitored_coordinator(world: CoordinationWorld) -> NotificationRecorder:
     """Start a coordinator with a delay monitor."""
-    notified = Notified()
+    notified = NotificationRecorder()
     await world.start_coordinator()
     watch = OverdueDomainChangeMonitor(
         world.handler.build_domain_status, notified.notices.append, notified, world.domain.clock, DELAY_THRESHOLD_MS
@@ -104,8 +112,8 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
-        notified = await watched(world)
-        asking = asyncio.ensure_future(world.install(world.request()))
+        notified = await start_monitored_coordinator(world)
+        asking = asyncio.ensure_future(world.install(world.make_install_request()))
         await asyncio.sleep(5)
         assert not notified.notices
         world.domain.clock.time += DELAY_THRESHOLD_MS
@@ -119,7 +127,7 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
             [missing],
         )
         assert notified.observed[-1] == [1, True]
-        first, second = (await world.status()).modules
+        first, second = (await world.fetch_domain_status()).modules
         assert (first.promised, first.waited_for, first.since) == (True, False, None)
         assert (second.promised, second.waited_for) == (False, True)
 
@@ -137,26 +145,26 @@ def test_a_member_that_fails_later_is_reported_with_times() -> None:
     """The status says since when it fails, and when the next attempt starts."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        await watched(world)
+        await start_monitored_coordinator(world)
         await asyncio.sleep(1)
         world.modules["module-2"].kill()
         died = world.domain.clock.time
-        asking = asyncio.ensure_future(world.install(world.request(AddDomainKey())))
-        await world.until(lambda: retry_of_second(world) is not None)
+        asking = asyncio.ensure_future(world.install(world.make_install_request(AddDomainKey())))
+        await world.wait_until(lambda: get_second_module_retry_time(world) is not None)
         world.domain.clock.time += 60_000
         await asyncio.sleep(0.6)
-        (second,) = [one for one in (await world.status()).modules if one.name == "module-2"]
+        (second,) = [one for one in (await world.fetch_domain_status()).modules if one.name == "module-2"]
         assert second.trouble
         assert (second.since, second.waited_for, second.reachable) == (died, True, False)
         await world.start_module(1)
         await asking
-        (second,) = [one for one in (await world.status()).modules if one.name == "module-2"]
+        (second,) = [one for one in (await world.fetch_domain_status()).modules if one.name == "module-2"]
         assert (second.trouble, second.since, second.retry) == ("", None, None)
 
     run_coordination_scenario(scenario)
 
 
-def retry_of_second(world: CoordinationWorld) -> int | None:
+def get_second_module_retry_time(world: CoordinationWorld) -> int | None:
     """Return when the coordinator tries module-2 again."""
     (second,) = [one for one in world.handler.build_domain_status().modules if one.name == "module-2"]
     return second.retry

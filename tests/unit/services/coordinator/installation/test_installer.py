@@ -58,7 +58,9 @@ class ScriptedModule(ChannelHandler):
         """Do nothing."""
 
 
-async def trouble_with(world: CoordinationWorld, answer: Response | None, seconds: float = 1, **said: object) -> str:
+async def get_reported_problem(
+    world: CoordinationWorld, answer: Response | None, seconds: float = 1, **said: object
+) -> str:
     """Return the trouble that the status reports for module-2 with this greeting and answer, during an installation."""
     world.modules["module-2"].kill()
     true = world.hosts[1].module.make_greeting()
@@ -66,15 +68,15 @@ async def trouble_with(world: CoordinationWorld, answer: Response | None, second
     scripted = ScriptedModule(msgspec.structs.replace(true, **said), answer)
 
     async def listen() -> None:
-        await world.network.of(impostor).listen("module-2", lambda: scripted)
+        await world.network.make_node(impostor).listen("module-2", lambda: scripted)
 
     await impostor.start(listen())
     await world.start_coordinator()
-    asking = asyncio.ensure_future(world.install(world.request()))
+    asking = asyncio.ensure_future(world.install(world.make_install_request()))
     await asyncio.sleep(seconds)
     asking.cancel()
     assert world.versions[0] == 0
-    (trouble,) = [one.trouble for one in (await world.status()).modules if one.name == "module-2"]
+    (trouble,) = [one.trouble for one in (await world.fetch_domain_status()).modules if one.name == "module-2"]
     return trouble
 
 
@@ -90,7 +92,7 @@ def test_an_invalid_promise_is_refused(answer: Response, trouble: str) -> None:
     """The token is not installed."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert trouble in await trouble_with(world, answer)
+        assert trouble in await get_reported_problem(world, answer)
 
     run_coordination_scenario(scenario)
 
@@ -101,9 +103,9 @@ def test_another_members_promise_is_refused() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
         promise = world.hosts[0].module.membership.promise_to_install_domain_token(
-            world.request().token, None, world.domain.clock.now()
+            world.make_install_request().token, None, world.domain.clock.now()
         )
-        assert "not from a member" in await trouble_with(world, InstallPromiseResponse(promise))
+        assert "not from a member" in await get_reported_problem(world, InstallPromiseResponse(promise))
 
     run_coordination_scenario(scenario)
 
@@ -112,7 +114,7 @@ def test_a_false_report_of_an_installation_does_not_count() -> None:
     """The module reports an unknown token hash."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "does not know" in await trouble_with(world, InstallationResponse(1, bytes(32), b""))
+        assert "does not know" in await get_reported_problem(world, InstallationResponse(1, bytes(32), b""))
 
     run_coordination_scenario(scenario)
 
@@ -121,7 +123,7 @@ def test_a_module_of_another_domain_gets_nothing() -> None:
     """The installer only reports it."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "another domain" in await trouble_with(world, None, domain=DomainId(bytes(32)))
+        assert "another domain" in await get_reported_problem(world, None, domain=DomainId(bytes(32)))
 
     run_coordination_scenario(scenario)
 
@@ -130,7 +132,7 @@ def test_a_module_that_does_not_answer_is_retried() -> None:
     """After the deadline the installer reconnects and reports the trouble."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "does not answer" in await trouble_with(world, None, seconds=CALL_TIMEOUT_SECONDS + 1)
+        assert "does not answer" in await get_reported_problem(world, None, seconds=CALL_TIMEOUT_SECONDS + 1)
 
     run_coordination_scenario(scenario)
 
@@ -140,7 +142,7 @@ def test_a_hanging_module_is_reported_even_without_changes() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         async def reachable() -> list[bool]:
-            return [one.reachable for one in (await world.status()).modules]
+            return [one.reachable for one in (await world.fetch_domain_status()).modules]
 
         await world.start_coordinator()
         await asyncio.sleep(PING_INTERVAL_SECONDS)
@@ -160,8 +162,8 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
-        await world.install(world.request())
-        await world.install(world.request())
+        await world.install(world.make_install_request())
+        await world.install(world.make_install_request())
         world.modules["module-2"].kill()
         host = world.hosts[1]
         state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
@@ -169,7 +171,7 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
         state_store.create()
         await world.start_module(1)
         assert world.versions == [2, None]
-        await world.until(lambda: world.versions == [2, 2])
+        await world.wait_until(lambda: world.versions == [2, 2])
         first, second = (host.module.membership.installed_domain for host in world.hosts)
         assert first.hash == second.hash
         assert first.keys.keys() == second.keys.keys()
@@ -177,7 +179,7 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
     run_coordination_scenario(scenario)
 
 
-def coordinating(world: CoordinationWorld) -> Coordinator:
+def make_coordinator(world: CoordinationWorld) -> Coordinator:
     """Return a coordinator without installers."""
     steps = KillableRepositories(world, SimProcess("coordinator", world.loop))
     ledger = DomainTokenChain(world.domain.genesis, world.state.domain_id)
@@ -188,7 +190,7 @@ def test_unexpected_frames_and_promises_are_refused() -> None:
     """Installers send no frames, and without an installation there is nothing to promise."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        coordinator, node = coordinating(world), world.network.of(world.operator)
+        coordinator, node = make_coordinator(world), world.network.make_node(world.operator)
         installer = DomainTokenInstaller(
             coordinator, node, "module-1", world.domain.clock, world.domain.randomness, world.report
         )
@@ -200,11 +202,11 @@ def test_unexpected_frames_and_promises_are_refused() -> None:
     run_coordination_scenario(scenario)
 
 
-def test_late_answers_change_nothing() -> None:
+def test_late_responses_change_nothing() -> None:
     """Their token is installed or abandoned, and another one or none is in flight."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        coordinator, member = coordinating(world), world.hosts[0].module.identity.id
+        coordinator, member = make_coordinator(world), world.hosts[0].module.identity.id
 
         async def late() -> None:
             before = DomainVersionReference(1, bytes(32))
@@ -215,7 +217,7 @@ def test_late_answers_change_nothing() -> None:
             await coordinator.mark_new_member_as_ready(member, before)
 
         await late()
-        await coordinator.install_domain_token(world.request(), ())
+        await coordinator.install_domain_token(world.make_install_request(), ())
         await late()
         entry = coordinator.ledger.installation_in_progress
         assert entry is not None

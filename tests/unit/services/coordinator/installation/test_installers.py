@@ -6,7 +6,7 @@ from keystead.services.coordinator.installation.installer import DomainTokenInst
 from tests.simulators.loop import simulate
 
 
-class Attending:
+class FakeInstaller:
     """An installer that only records whether it runs."""
 
     def __init__(self, address: str) -> None:
@@ -26,10 +26,10 @@ def test_each_configured_address_has_one_running_installer() -> None:
     """Installers for unchanged addresses continue, others stop, and all stop with the coordinator."""
 
     async def scenario() -> None:
-        made: list[Attending] = []
+        made: list[FakeInstaller] = []
 
-        def make(address: str) -> Attending:
-            made.append(Attending(address))
+        def make(address: str) -> FakeInstaller:
+            made.append(FakeInstaller(address))
             return made[-1]
 
         async with asyncio.TaskGroup() as tasks:

@@ -21,13 +21,13 @@ from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.simulated_host import SimProcess
 
 
-def lose(world: CoordinationWorld, coordinator: SimProcess) -> None:
+def destroy_coordinator(world: CoordinationWorld, coordinator: SimProcess) -> None:
     """Kill the coordinator and delete its databases."""
     coordinator.kill()
     world.tokens, world.keys = MemoryTokenRepository(), MemoryKeyRepository()
 
 
-async def begin(world: CoordinationWorld, module: int) -> None:
+async def reset_module_state(world: CoordinationWorld, module: int) -> None:
     """Delete a module's state except its identity key, so that it must install all tokens again."""
     host = world.hosts[module]
     world.modules[host.name].kill()
@@ -37,12 +37,12 @@ async def begin(world: CoordinationWorld, module: int) -> None:
     await world.start_module(module)
 
 
-async def goes_on(world: CoordinationWorld) -> None:
+async def assert_next_change_installs(world: CoordinationWorld) -> None:
     """Check that the next change is installed, also at a module that starts without state."""
     version = world.hosts[0].module.membership.installed_domain.state.version
-    await begin(world, 1)
-    await world.until(lambda: world.versions == [version, version])
-    await world.install(world.request())
+    await reset_module_state(world, 1)
+    await world.wait_until(lambda: world.versions == [version, version])
+    await world.install(world.make_install_request())
     assert world.versions == [version + 1, version + 1]
     assert world.state.newest_key_id in world.admitted
 
@@ -52,9 +52,9 @@ def test_a_lost_database_is_restored() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         coordinator = await world.start_coordinator()
-        await world.install(world.request())
-        await world.install(world.request())
-        lose(world, coordinator)
+        await world.install(world.make_install_request())
+        await world.install(world.make_install_request())
+        destroy_coordinator(world, coordinator)
         world.admitted.clear()
         await world.start_coordinator()
         assert [entry.id in world.admitted for entry in world.state.domain_keys] == [True, True]
@@ -62,7 +62,7 @@ def test_a_lost_database_is_restored() -> None:
             TokenInstallationStage.INSTALLED
         ] * 2
         assert "documents_refused" not in [event for event, _ in world.events]
-        await goes_on(world)
+        await assert_next_change_installs(world)
 
     run_coordination_scenario(scenario)
 
@@ -72,9 +72,9 @@ def test_an_outdated_database_is_completed() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         coordinator = await world.start_coordinator()
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         early = deepcopy(world.tokens)
-        rival = domain_token.hash_token(given_up := world.request().token)
+        rival = domain_token.hash_token(given_up := world.make_install_request().token)
         await early.save_submitted_domain_token(
             TokenSubmission(
                 token=given_up,
@@ -85,13 +85,13 @@ def test_an_outdated_database_is_completed() -> None:
                 decided=0,
             )
         )
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         coordinator.kill()
         world.tokens = early
         world.documents.remove_pending_token()  # as when the last token was given up
         await world.start_coordinator()
         assert [one.token for one in await early.list_abandoned_domain_tokens()] == [given_up]
-        await goes_on(world)
+        await assert_next_change_installs(world)
 
     run_coordination_scenario(scenario)
 
@@ -102,22 +102,22 @@ def test_an_installation_in_progress_continues(*, promised: bool) -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         coordinator = await world.start_coordinator()
-        await world.install(world.request())
+        await world.install(world.make_install_request())
         world.modules["module-2"].kill()
         if not promised:
             world.modules["module-1"].kill()
-        asking = asyncio.ensure_future(world.install(world.request()))
-        await world.until(lambda: world.steps[-1] == ("save promise" if promised else "record ACCEPTED"))
+        asking = asyncio.ensure_future(world.install(world.make_install_request()))
+        await world.wait_until(lambda: world.steps[-1] == ("save promise" if promised else "record ACCEPTED"))
         await asyncio.sleep(1)
         asking.cancel()
-        lose(world, coordinator)
+        destroy_coordinator(world, coordinator)
         await world.start_coordinator()
         if not promised:
             await world.start_module(0)
         await world.start_module(1)
-        await world.until(lambda: world.versions == [2, 2])
-        await world.until(lambda: len(world.published) == 2)
-        await goes_on(world)
+        await world.wait_until(lambda: world.versions == [2, 2])
+        await world.wait_until(lambda: len(world.published_tokens) == 2)
+        await assert_next_change_installs(world)
 
     run_coordination_scenario(scenario)
 
@@ -126,7 +126,7 @@ def test_a_published_token_without_promises_is_not_installed() -> None:
     """An attacker who can write the documents cannot have an approved token installed that members did not promise."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        request = world.request()
+        request = world.make_install_request()
         world.documents.publish_installed_token(1, request.token, {})
         await world.start_coordinator()
         assert [event for event, _ in world.events] == ["documents_refused"]
@@ -143,15 +143,15 @@ def test_an_interrupted_restore_can_be_repeated(step: int, moment: str) -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         coordinator = await world.start_coordinator()
-        await world.install(world.request())
-        await world.install(world.request())
-        lose(world, coordinator)
+        await world.install(world.make_install_request())
+        await world.install(world.make_install_request())
+        destroy_coordinator(world, coordinator)
         world.fatal = (len(world.steps) + step, moment)
         dying = asyncio.ensure_future(world.start_coordinator())
         await asyncio.sleep(1)
         dying.cancel()
         world.fatal = None
         await world.start_coordinator()
-        await goes_on(world)
+        await assert_next_change_installs(world)
 
     run_coordination_scenario(scenario)

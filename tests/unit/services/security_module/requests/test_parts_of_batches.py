@@ -12,14 +12,14 @@ from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.services.security_module.requests.frame import BATCH_CPU_BUDGET_SECONDS
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-TWELVE = [{"Plaintext": "QQ==", "EncryptionContext": {"number": str(number)}} for number in range(12)]
+TWELVE_ITEMS = [{"Plaintext": "QQ==", "EncryptionContext": {"number": str(number)}} for number in range(12)]
 
 
 class SlowModule:
     """A module whose clocks advance with each item."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.domain = ModuleDomain(1).with_key()
+        self.domain = ModuleDomain(1).install_domain_key()
         self.front_end = FrontEnd(self.domain)
         self.key = self.front_end.create()
         self.time = 0.0
@@ -39,86 +39,93 @@ class SlowModule:
         """Return the processor time until now."""
         return self.time * self.share
 
-    def batch(self, items: Any = TWELVE) -> WorkItem:
+    def make_batch(self, items: Any = TWELVE_ITEMS) -> WorkItem:
         """Return a request to encrypt these."""
         body = json.dumps({"KeyId": self.key, "Items": items}).encode()
-        return self.front_end.item("Keystead.EncryptBatch", body, self.front_end.records[self.key])
+        return self.front_end.make_work_item("Keystead.EncryptBatch", body, self.front_end.records[self.key])
 
 
 @pytest.fixture
-def slow(monkeypatch: pytest.MonkeyPatch) -> SlowModule:
+def slow_module(monkeypatch: pytest.MonkeyPatch) -> SlowModule:
     """A slow module, and a front end with one key."""
     return SlowModule(monkeypatch)
 
 
-def results(outcome: WorkItemResult) -> int:
+def count_results(outcome: WorkItemResult) -> int:
     """Return how many items have a result."""
     return len(json.loads(bytes(outcome.body))["Items"])
 
 
-def test_a_long_batch_is_done_in_parts(slow: SlowModule) -> None:
+def test_a_long_batch_is_done_in_parts(slow_module: SlowModule) -> None:
     """Each item is done once. A part does not stop shortly before the end."""
-    batch, parts = slow.batch(), []
-    (outcome,) = slow.front_end.submit(batch)
+    batch, parts = slow_module.make_batch(), []
+    (outcome,) = slow_module.front_end.submit(batch)
     while outcome.code == BATCH_UNFINISHED_CODE:
-        parts.append(results(outcome))
-        (outcome,) = slow.front_end.submit(resume_batch(batch, sum(parts)))
-    assert (outcome.code, [*parts, results(outcome)]) == ("", [4, 4, 4])
+        parts.append(count_results(outcome))
+        (outcome,) = slow_module.front_end.submit(resume_batch(batch, sum(parts)))
+    assert (outcome.code, [*parts, count_results(outcome)]) == ("", [4, 4, 4])
 
 
-def test_all_batches_of_a_frame_share_the_time(slow: SlowModule) -> None:
+def test_all_batches_of_a_frame_share_the_time(slow_module: SlowModule) -> None:
     """So a frame is answered as soon with many of them; each makes some progress."""
-    first, second, single = slow.front_end.submit(slow.batch(), slow.batch(), slow.batch(TWELVE[:1]))
-    assert [(one.code, results(one)) for one in (first, second, single)] == [
+    first, second, single = slow_module.front_end.submit(
+        slow_module.make_batch(), slow_module.make_batch(), slow_module.make_batch(TWELVE_ITEMS[:1])
+    )
+    assert [(one.code, count_results(one)) for one in (first, second, single)] == [
         (BATCH_UNFINISHED_CODE, 4),
         (BATCH_UNFINISHED_CODE, 1),
         ("", 1),
     ]
 
 
-def test_time_without_a_processor_does_not_count(slow: SlowModule) -> None:
+def test_only_cpu_time_counts(slow_module: SlowModule) -> None:
     """On a busy host, short parts would only add work. But a front end would give up a module that is silent."""
-    slow.share = 0.5
-    items = TWELVE * 9
-    (first,) = slow.front_end.submit(slow.batch(items))
-    slow.share = 0.0
-    (longest,) = slow.front_end.submit(slow.batch(items))
-    assert 3 < results(first) < results(longest) < len(items)
+    slow_module.share = 0.5
+    items = TWELVE_ITEMS * 9
+    (first,) = slow_module.front_end.submit(slow_module.make_batch(items))
+    slow_module.share = 0.0
+    (longest,) = slow_module.front_end.submit(slow_module.make_batch(items))
+    assert 3 < count_results(first) < count_results(longest) < len(items)
 
 
-def test_slow_items_at_the_end_do_not_hold_up_others(slow: SlowModule) -> None:
+def test_slow_items_at_the_end_do_not_hold_up_others(slow_module: SlowModule) -> None:
     """A client could put them behind many quick ones, so that the batch seems to be nearly done."""
-    slow.quick = 90
-    items = TWELVE * 9
-    (outcome,) = slow.front_end.submit(slow.batch(items))
+    slow_module.quick = 90
+    items = TWELVE_ITEMS * 9
+    (outcome,) = slow_module.front_end.submit(slow_module.make_batch(items))
     assert outcome.code == BATCH_UNFINISHED_CODE
-    assert 85 < results(outcome) < 97
+    assert 85 < count_results(outcome) < 97
 
 
 @pytest.mark.parametrize("answers", [(b"\x0c",), (b"\x01", b"\x02"), (b"\xff" * 9,)])
-def test_a_front_end_cannot_go_on_where_nothing_is_left(slow: SlowModule, answers: tuple[bytes, ...]) -> None:
+def test_a_front_end_cannot_resume_a_batch_at_an_invalid_position(
+    slow_module: SlowModule, answers: tuple[bytes, ...]
+) -> None:
     """Its other numbers only leave out items, which it could do with results as well."""
-    (outcome,) = slow.front_end.submit(replace(slow.batch(), key_store_responses=answers))
+    (outcome,) = slow_module.front_end.submit(replace(slow_module.make_batch(), key_store_responses=answers))
     assert outcome.code == "KMSInternalException"
 
 
-def test_secrets_of_a_part_arrive_whole(slow: SlowModule) -> None:
+def test_secrets_of_a_part_arrive_whole(slow_module: SlowModule) -> None:
     """The code comes before them in the frame, where finished ones have none."""
-    members = {"KeyId": slow.key, "KeySpec": "AES_256", "Items": [{}] * 12}
-    item = slow.front_end.item(
-        "Keystead.GenerateDataKeyBatch", json.dumps(members).encode(), slow.front_end.records[slow.key]
+    members = {"KeyId": slow_module.key, "KeySpec": "AES_256", "Items": [{}] * 12}
+    item = slow_module.front_end.make_work_item(
+        "Keystead.GenerateDataKeyBatch", json.dumps(members).encode(), slow_module.front_end.records[slow_module.key]
     )
-    outcomes = slow.front_end.submit(item, item)
-    assert [(one.code, results(one)) for one in outcomes] == [(BATCH_UNFINISHED_CODE, 4), (BATCH_UNFINISHED_CODE, 1)]
+    outcomes = slow_module.front_end.submit(item, item)
+    assert [(one.code, count_results(one)) for one in outcomes] == [
+        (BATCH_UNFINISHED_CODE, 4),
+        (BATCH_UNFINISHED_CODE, 1),
+    ]
 
 
-def test_no_nonce_is_used_twice(slow: SlowModule) -> None:
+def test_no_nonce_is_used_twice(slow_module: SlowModule) -> None:
     """Each part of a batch has one of its own, under which it counts. What else was drawn is discarded with it."""
-    slow.share = 0.0
+    slow_module.share = 0.0
     used = set()
     for _ in range(2):
-        (outcome,) = slow.front_end.submit(slow.batch(TWELVE * 2))
+        (outcome,) = slow_module.front_end.submit(slow_module.make_batch(TWELVE_ITEMS * 2))
         blobs = [base64.b64decode(item["CiphertextBlob"]) for item in json.loads(bytes(outcome.body))["Items"]]
         used |= {(blob.nonce, blob.number) for blob in map(CiphertextBlob.decode, blobs)}
-        assert not vars(slow.domain.hosts[0].module.vault)["_nonces"]
+        assert not vars(slow_module.domain.hosts[0].module.vault)["_nonces"]
     assert len(used) == 2 * len(blobs)

@@ -26,7 +26,7 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
 from tests.simulators.modules import FrontEnd, ModuleDomain, OperatorPeer
 
-PLAIN = "YXR0YWNrIGF0IGRhd24="
+PLAINTEXT = "YXR0YWNrIGF0IGRhd24="
 
 
 @dataclass
@@ -47,21 +47,21 @@ class Rotation:
         return self.front_end.records[self.key]
 
     @property
-    def resting(self) -> WrappedKeyRecord:
+    def wrapped_record(self) -> WrappedKeyRecord:
         """The parts that the coordinator sends."""
         return WrappedKeyRecord(self.record.head, self.record.tokens)
 
-    def key_metadata(self) -> KeyMetadata:
+    def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
         return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
 
-    def ask(self, content: bytes) -> bytes | ErrorResponse:
+    def send_request(self, content: bytes) -> bytes | ErrorResponse:
         """Return the module's response to the coordinator."""
         return self.carrier.exchange(self.carrier.connection.seal(content))
 
     def rewrap(self, *records: WrappedKeyRecord) -> tuple[KeyRewrapResult, ...]:
         """Return the outcomes."""
-        answer = self.ask(encode_rewrap_request(records))
+        answer = self.send_request(encode_rewrap_request(records))
         assert isinstance(answer, bytes), answer
         return decode_rewrap_response(answer).outcomes
 
@@ -69,31 +69,31 @@ class Rotation:
         """Store the rewrapped record."""
         self.front_end.records[self.key] = apply_key_change(self.record, change)
 
-    def mark(self, **fields: object) -> None:
+    def change_metadata(self, **fields: object) -> None:
         """Change the metadata record, sealed under the old domain key."""
         module = self.domain.hosts[0].module
-        metadata = msgspec.structs.replace(self.key_metadata(), **fields)
+        metadata = msgspec.structs.replace(self.decrypt_metadata(), **fields)
         current = module.membership.installed_domain
         module.domain_keys.replace_keys(current.keys, self.old, frozenset())
         sealed = module.vault.seal_metadata(encode_metadata(metadata))
         module.domain_keys.replace_keys(current.keys, self.new, frozenset())
         self.front_end.records[self.key] = msgspec.structs.replace(self.record, head=sealed.head)
 
-    def describe(self) -> None:
+    def update_description(self) -> None:
         """Change the key with a customer's request."""
         body = json.dumps({"KeyId": self.key, "Description": "x"}).encode()
-        assert self.front_end.single("UpdateKeyDescription", body, self.record).code == ""
+        assert self.front_end.submit_one("UpdateKeyDescription", body, self.record).code == ""
 
-    def decrypts(self) -> bool:
+    def can_decrypt(self) -> bool:
         """Whether the module decrypts a ciphertext from before the rotation."""
-        answer = self.front_end.answer("Decrypt", {"CiphertextBlob": self.blob}, self.record)
-        return bool(answer["Plaintext"] == PLAIN)
+        answer = self.front_end.call_successfully("Decrypt", {"CiphertextBlob": self.blob}, self.record)
+        return bool(answer["Plaintext"] == PLAINTEXT)
 
 
-def attached(domain: ModuleDomain, name: str) -> OperatorPeer:
+def connect_with_session(domain: ModuleDomain, name: str) -> OperatorPeer:
     """Return an operator's connection with a session."""
-    session = domain.session(name)
-    peer = domain.hosts[0].peer()
+    session = domain.negotiate_session(name)
+    peer = domain.hosts[0].connect_operator()
     assert isinstance(peer.attach(session, domain.randomness.generate_bytes(16)), AttachResponse)
     return peer
 
@@ -101,17 +101,21 @@ def attached(domain: ModuleDomain, name: str) -> OperatorPeer:
 @pytest.fixture
 def rotation() -> Rotation:
     """A new domain with one module, during a rotation."""
-    domain = ModuleDomain(1).with_key()
+    domain = ModuleDomain(1).install_domain_key()
     front_end = FrontEnd(domain)
     key = front_end.create()
-    blob = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": PLAIN}, front_end.records[key])["CiphertextBlob"]
-    front_end.answer("RotateKeyOnDemand", {"KeyId": key}, front_end.records[key])
+    blob = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": PLAINTEXT}, front_end.records[key])[
+        "CiphertextBlob"
+    ]
+    front_end.call_successfully("RotateKeyOnDemand", {"KeyId": key}, front_end.records[key])
     old = domain.state.newest_key_id
     domain.install(domain.propose(AddDomainKey()))
-    return Rotation(domain, front_end, attached(domain, "carrier"), key, blob, old, domain.state.newest_key_id)
+    return Rotation(
+        domain, front_end, connect_with_session(domain, "carrier"), key, blob, old, domain.state.newest_key_id
+    )
 
 
-def domain_keys(record: KeyRecord) -> set[DomainKeyId]:
+def list_domain_keys(record: KeyRecord) -> set[DomainKeyId]:
     """Return the domain keys that a record is sealed under."""
     tokens = {read_domain_key_id(token) for token in record.tokens.values()}
     return tokens | {read_domain_key_id(record.head)}
@@ -119,15 +123,15 @@ def domain_keys(record: KeyRecord) -> set[DomainKeyId]:
 
 def test_the_whole_key_is_rewrapped(rotation: Rotation) -> None:
     """The metadata record and all tokens. Only the tokens' digests change."""
-    before, metadata = rotation.record, rotation.key_metadata()
-    assert domain_keys(before) == {rotation.old}
-    (outcome,) = rotation.rewrap(rotation.resting)
+    before, metadata = rotation.record, rotation.decrypt_metadata()
+    assert list_domain_keys(before) == {rotation.old}
+    (outcome,) = rotation.rewrap(rotation.wrapped_record)
     assert outcome.change is not None
     assert outcome.change.replaces == sha256(before.head)
     assert outcome.change.attachments == {}
     rotation.apply(outcome.change)
-    assert domain_keys(rotation.record) == {rotation.new}
-    after = rotation.key_metadata()
+    assert list_domain_keys(rotation.record) == {rotation.new}
+    after = rotation.decrypt_metadata()
     digests = [sha256(rotation.record.tokens[number]) for number in (1, 2)]
     assert [version.token for version in after.versions] == digests
     versions = tuple(
@@ -136,88 +140,88 @@ def test_the_whole_key_is_rewrapped(rotation: Rotation) -> None:
     )
     assert msgspec.structs.replace(after, versions=versions) == metadata
     assert after.generation == metadata.generation
-    assert rotation.decrypts()
+    assert rotation.can_decrypt()
 
 
 def test_a_response_has_the_number_of_customers_requests(rotation: Rotation) -> None:
     """Since the previous frame, and nothing about them."""
 
     def meanwhile() -> int:
-        answer = rotation.ask(encode_rewrap_request((rotation.resting,)))
+        answer = rotation.send_request(encode_rewrap_request((rotation.wrapped_record,)))
         assert isinstance(answer, bytes)
         return decode_rewrap_response(answer).customer_request_count
 
     assert meanwhile() > 0
     assert meanwhile() == 0
-    assert rotation.decrypts()
-    rotation.describe()
+    assert rotation.can_decrypt()
+    rotation.update_description()
     assert (meanwhile(), meanwhile()) == (2, 0)
 
 
 def test_keys_work_under_both_domain_keys(rotation: Rotation) -> None:
     """New objects are sealed only under the new one."""
-    assert rotation.decrypts()
-    rotation.describe()
+    assert rotation.can_decrypt()
+    rotation.update_description()
     assert read_domain_key_id(rotation.record.head) == rotation.new
-    assert domain_keys(rotation.record) == {rotation.old, rotation.new}
-    assert rotation.decrypts()
+    assert list_domain_keys(rotation.record) == {rotation.old, rotation.new}
+    assert rotation.can_decrypt()
     fresh = rotation.front_end.create()
-    assert domain_keys(rotation.front_end.records[fresh]) == {rotation.new}
+    assert list_domain_keys(rotation.front_end.records[fresh]) == {rotation.new}
 
 
 def test_a_partly_rewrapped_key_is_completed(rotation: Rotation) -> None:
     """A customer's change during the rotation rewrapped only the metadata record."""
-    rotation.describe()
-    (outcome,) = rotation.rewrap(rotation.resting)
+    rotation.update_description()
+    (outcome,) = rotation.rewrap(rotation.wrapped_record)
     assert outcome.change is not None
     rotation.apply(outcome.change)
-    assert domain_keys(rotation.record) == {rotation.new}
-    assert rotation.decrypts()
+    assert list_domain_keys(rotation.record) == {rotation.new}
+    assert rotation.can_decrypt()
 
 
 def test_a_rewrapped_key_is_not_written_again(rotation: Rotation) -> None:
     """There is no change."""
-    (outcome,) = rotation.rewrap(rotation.resting)
+    (outcome,) = rotation.rewrap(rotation.wrapped_record)
     assert outcome.change is not None
     rotation.apply(outcome.change)
-    assert rotation.rewrap(rotation.resting) == (KeyRewrapResult(),)
+    assert rotation.rewrap(rotation.wrapped_record) == (KeyRewrapResult(),)
 
 
 def test_the_tokens_of_a_key_marked_for_shredding_are_left_behind(rotation: Rotation) -> None:
     """The metadata record is rewrapped, so that the key's state remains readable."""
-    rotation.mark(shredded=1)
-    tokens, metadata = rotation.record.tokens, rotation.key_metadata()
-    (outcome,) = rotation.rewrap(rotation.resting)
+    rotation.change_metadata(shredded=1)
+    tokens, metadata = rotation.record.tokens, rotation.decrypt_metadata()
+    (outcome,) = rotation.rewrap(rotation.wrapped_record)
     assert outcome.left_behind
     assert outcome.change is not None
     assert outcome.change.tokens == ()
     rotation.apply(outcome.change)
     assert rotation.record.tokens == tokens
-    assert rotation.key_metadata() == metadata
+    assert rotation.decrypt_metadata() == metadata
     assert read_domain_key_id(rotation.record.head) == rotation.new
-    assert rotation.rewrap(rotation.resting) == (KeyRewrapResult(left_behind=True),)
+    assert rotation.rewrap(rotation.wrapped_record) == (KeyRewrapResult(left_behind=True),)
 
 
-def _changed_head(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+def _corrupt_metadata(resting: WrappedKeyRecord) -> WrappedKeyRecord:
     return WrappedKeyRecord(resting.head[:-1] + bytes((resting.head[-1] ^ 1,)), resting.tokens)
 
 
-def _lacking_a_token(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+def _remove_one_token(resting: WrappedKeyRecord) -> WrappedKeyRecord:
     return WrappedKeyRecord(resting.head, {1: resting.tokens[1]})
 
 
-def _swapped_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+def _swap_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
     return WrappedKeyRecord(resting.head, {1: resting.tokens[2], 2: resting.tokens[1]})
 
 
-def _without_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+def _remove_all_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
     return WrappedKeyRecord(resting.head, {})
 
 
-@pytest.mark.parametrize("spoil", [_changed_head, _lacking_a_token, _swapped_tokens, _without_tokens])
+@pytest.mark.parametrize("spoil", [_corrupt_metadata, _remove_one_token, _swap_tokens, _remove_all_tokens])
 def test_a_bad_record_fails_alone(rotation: Rotation, spoil: Callable[[WrappedKeyRecord], WrappedKeyRecord]) -> None:
     """Whatever a malicious coordinator or repository changes, the record is refused and the others are rewrapped."""
-    bad, good = rotation.rewrap(spoil(rotation.resting), rotation.resting)
+    bad, good = rotation.rewrap(spoil(rotation.wrapped_record), rotation.wrapped_record)
     assert bad == KeyRewrapResult(refusal_number=RecordError.number)
     assert isinstance(bad.to_exception(), RecordError)
     assert good.change is not None
@@ -234,7 +238,7 @@ def test_a_record_under_an_unknown_domain_key_is_refused(rotation: Rotation) -> 
 @pytest.mark.parametrize("what", [encode_domain_key_usage_request, lambda: encode_rewrap_request(())])
 def test_only_the_coordinator_may_rewrap(rotation: Rotation, name: str, what: Callable[[], bytes]) -> None:
     """Other operators get MayNotRewrap, and the connection closes."""
-    peer = attached(rotation.domain, name)
+    peer = connect_with_session(rotation.domain, name)
     answer = peer.exchange(peer.connection.seal(what()))
     assert isinstance(answer, ErrorResponse)
     assert answer.number == MayNotRewrap.number
@@ -244,14 +248,16 @@ def test_prepared_domain_keys_are_dropped_after_a_frame(rotation: Rotation) -> N
     """They are in the library's memory."""
     domain_keys = rotation.domain.hosts[0].module.domain_keys
     before = dict(domain_keys.operation_counts)
-    rotation.rewrap(rotation.resting)
+    rotation.rewrap(rotation.wrapped_record)
     assert domain_keys.operation_counts != before
     assert vars(domain_keys)["_prepared"] == {}
 
 
 def test_too_many_records_are_refused(rotation: Rotation) -> None:
     """A frame must not block the module for long."""
-    answer = rotation.ask(encode_rewrap_request((rotation.resting,) * (MAX_RECORDS_PER_REWRAP_REQUEST + 1)))
+    answer = rotation.send_request(
+        encode_rewrap_request((rotation.wrapped_record,) * (MAX_RECORDS_PER_REWRAP_REQUEST + 1))
+    )
     assert isinstance(answer, ErrorResponse)
     assert answer.number == FormatError.number
 
@@ -259,7 +265,7 @@ def test_too_many_records_are_refused(rotation: Rotation) -> None:
 @pytest.mark.parametrize("content", [b"\x02", b"\x02\x91", b"\x02\x91\x90\x00", b"\x03\x90", b"\x04\x90"])
 def test_malformed_requests_are_refused(rotation: Rotation, content: bytes) -> None:
     """Truncated, with trailing bytes, or of an unknown kind."""
-    answer = rotation.ask(content)
+    answer = rotation.send_request(content)
     assert isinstance(answer, ErrorResponse)
     assert answer.number == FormatError.number
 
@@ -268,14 +274,14 @@ def test_operations_are_counted_by_domain_key(rotation: Rotation) -> None:
     """Opening one token adds one."""
 
     def counted() -> dict[bytes, int]:
-        answer = rotation.ask(encode_domain_key_usage_request())
+        answer = rotation.send_request(encode_domain_key_usage_request())
         assert isinstance(answer, bytes)
         return {one.domain_key: one.operations for one in decode_domain_key_usage_response(answer).usages}
 
-    rotation.decrypts()  # records the use of an older version, which the next request reads
-    rotation.decrypts()
+    rotation.can_decrypt()  # records the use of an older version, which the next request reads
+    rotation.can_decrypt()
     before = counted()
-    rotation.decrypts()
+    rotation.can_decrypt()
     after = counted()
     assert after[rotation.old] == before[rotation.old] + 1
     assert after.get(rotation.new, 0) == before.get(rotation.new, 0)
@@ -284,10 +290,10 @@ def test_operations_are_counted_by_domain_key(rotation: Rotation) -> None:
 def test_records_under_a_retired_domain_key_are_refused_and_counted(rotation: Rotation) -> None:
     """For the coordinator like for customers."""
     rotation.domain.install(rotation.domain.propose(RetireDomainKey(rotation.old)))
-    rotation.carrier = attached(rotation.domain, "carrier")
-    (outcome,) = rotation.rewrap(rotation.resting)
+    rotation.carrier = connect_with_session(rotation.domain, "carrier")
+    (outcome,) = rotation.rewrap(rotation.wrapped_record)
     assert outcome.refusal_number == RecordError.number
-    answer = rotation.ask(encode_domain_key_usage_request())
+    answer = rotation.send_request(encode_domain_key_usage_request())
     assert isinstance(answer, bytes)
     assert {one.domain_key: one.refusals for one in decode_domain_key_usage_response(answer).usages}[rotation.old] == 1
 

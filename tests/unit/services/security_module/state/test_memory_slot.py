@@ -33,7 +33,7 @@ from tests.simulators.memory_root_slots import MemorySlotDomain, MemorySlotHost
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut, SeededRandomness
 
-DICE = SeededRandomness(1, "keeping")
+RANDOMNESS = SeededRandomness(1, "keeping")
 SLOT = bytes(16)
 
 
@@ -41,14 +41,14 @@ SLOT = bytes(16)
 def domain() -> MemorySlotDomain:
     """Two modules with a domain key, and no root secret on any disk."""
     domain = MemorySlotDomain()
-    domain.with_key()
+    domain.install_domain_key()
     return domain
 
 
-def drop(domain: ModuleDomain) -> bytes:
+def make_drop_token(domain: ModuleDomain) -> bytes:
     """Return the token that drops the retired domain key."""
-    old = domain.with_retired_key()
-    return domain.propose(DropDomainKey(old, domain.offers(old), ()))
+    old = domain.replace_and_retire_domain_key()
+    return domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
 
 
 def test_modules_restart_one_after_the_other(domain: MemorySlotDomain) -> None:
@@ -65,26 +65,28 @@ def test_modules_restart_one_after_the_other(domain: MemorySlotDomain) -> None:
 def test_no_module_restarts_after_all_have_stopped(domain: MemorySlotDomain) -> None:
     """``keystead status`` warns of this limit."""
     for host in domain.hosts:
-        domain.keepers = {name: RootSecretEscrow(DICE) for name in domain.keepers}
+        domain.keepers = {name: RootSecretEscrow(RANDOMNESS) for name in domain.keepers}
         with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
             host.start()
-        assert domain.hosts[0].event_log.events("root secret not kept")[0]["keeper"] == "module-2"
+        assert domain.hosts[0].event_log.find_events("root secret not kept")[0]["keeper"] == "module-2"
 
 
 def test_operators_are_warned_if_every_slot_is_memory(domain: MemorySlotDomain) -> None:
     """In change requests and in the status. With one other slot there is no warning."""
     (danger,) = list_state_warnings(domain.state)
     assert "every key is lost for good" in danger
-    assert list_state_warnings(ModuleDomain().with_key().state) == ()
-    request = change_request.CODEC.decode(APPROVED_REQUEST_CODEC.decode(domain.approved(AddDomainKey())).request)
+    assert list_state_warnings(ModuleDomain().install_domain_key().state) == ()
+    request = change_request.CODEC.decode(
+        APPROVED_REQUEST_CODEC.decode(domain.make_approved_request(AddDomainKey())).request
+    )
     assert danger in preview_change(domain.state, request).warnings
 
 
 def test_an_old_disk_image_cannot_be_opened(domain: MemorySlotDomain) -> None:
     """The escrow has only the current secrets."""
-    host = domain.at(1)
+    host = domain.get_host(1)
     before = host.disk.snapshot()
-    domain.install(drop(domain))
+    domain.install(make_drop_token(domain))
     for name, content in before.items():
         host.disk.write(name, content)
     with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
@@ -93,10 +95,10 @@ def test_an_old_disk_image_cannot_be_opened(domain: MemorySlotDomain) -> None:
 
 def test_a_power_cut_during_a_drop_loses_nothing(domain: MemorySlotDomain) -> None:
     """After any interrupted write, the module restarts with the old or the new state, and continues."""
-    host = domain.at(0)
+    host = domain.get_host(0)
     for write in count(1):
-        token = drop(domain)
-        promises = domain.promises(token)
+        token = make_drop_token(domain)
+        promises = domain.collect_install_promises(token)
         host.disk.cut_power_at(write)
         try:
             host.call(messages.Ingest(token, promises))
@@ -112,20 +114,20 @@ def test_a_power_cut_during_a_drop_loses_nothing(domain: MemorySlotDomain) -> No
     assert write > 1
 
 
-def generations(host: ModuleHost) -> Iterable[int]:
+def list_generations(host: ModuleHost) -> Iterable[int]:
     """Return the generations of the module's root secrets."""
-    return (host.slot if isinstance(host, MemorySlotHost) else host.root_slot()).load_secrets()
+    return (host.slot if isinstance(host, MemorySlotHost) else host.open_root_secret_storage()).load_secrets()
 
 
 @pytest.mark.parametrize("kind", [MemorySlotDomain, ModuleDomain])
 def test_a_full_disk_changes_nothing(kind: type[ModuleDomain]) -> None:
     """The module keeps serving, and installs the token when there is space."""
     domain = kind()
-    domain.with_key()
+    domain.install_domain_key()
     host = domain.hosts[0]
     for room in count():
-        token = drop(domain)
-        promises = domain.promises(token)
+        token = make_drop_token(domain)
+        promises = domain.collect_install_promises(token)
         before = host.module.membership.installed_domain.hash
         host.disk.writes_until_full = room
         answer = host.call(messages.Ingest(token, promises))
@@ -135,7 +137,7 @@ def test_a_full_disk_changes_nothing(kind: type[ModuleDomain]) -> None:
         assert isinstance(answer, messages.ErrorResponse)
         assert answer.number == NotKept.number
         assert host.module.membership.installed_domain.hash == before
-        assert set(generations(host)) == {read_generation(host.disk)}
+        assert set(list_generations(host)) == {read_generation(host.disk)}
         assert FrontEnd(domain).create()
         domain.install(token)
         host.start()
@@ -146,9 +148,9 @@ def test_a_full_disk_changes_nothing(kind: type[ModuleDomain]) -> None:
 
 def test_root_secrets_are_not_renewed_without_an_escrow(domain: MemorySlotDomain) -> None:
     """The drop succeeds as soon as an escrow has the next secret."""
-    token = drop(domain)
-    promises = domain.promises(token)
-    host = domain.at(0)
+    token = make_drop_token(domain)
+    promises = domain.collect_install_promises(token)
+    host = domain.get_host(0)
     for deposit in host.deposits.values():
         deposit.on_channel_close()  # as when the other process stands still
     answer = host.call(messages.Ingest(token, promises))
@@ -162,7 +164,7 @@ def test_root_secrets_are_not_renewed_without_an_escrow(domain: MemorySlotDomain
 
 def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomain) -> None:
     """Or when its process has ended."""
-    slot = domain.at(0).slot
+    slot = domain.get_host(0).slot
     assert slot.is_erasure_complete
     slot.record_revision_held_by_peer("module-2")
     assert not slot.is_erasure_complete
@@ -173,11 +175,11 @@ def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomai
 def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
     """Until then, an escrow could help to open the file with the destroyed sealing key."""
     domain = MemorySlotDomain(3)
-    domain.with_key()
-    leaving = domain.at(2)
+    domain.install_domain_key()
+    leaving = domain.get_host(2)
     token = domain.propose(RemoveMember(leaving.member.id, lost=True))
     domain.hosts.remove(leaving)
-    promises = domain.promises(token)
+    promises = domain.collect_install_promises(token)
     domain.install(token)
     assert isinstance(leaving.call(messages.Ingest(token, promises)), messages.InstallationResponse)
     leaving.deposits["module-1"].on_channel_close()  # as when that process stands still
@@ -190,7 +192,7 @@ def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
 
 def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) -> None:
     """The connection may close after the process was seen to end."""
-    host = domain.at(0)
+    host = domain.get_host(0)
     deposit = host.deposits["module-2"]
     deposit.close()
     host.slot.remove_peer_module("module-2")
@@ -200,7 +202,7 @@ def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) ->
 
 def test_unrequested_secrets_close_the_connection(domain: MemorySlotDomain) -> None:
     """There is no key to open them with."""
-    deposit = domain.at(0).deposits["module-2"]
+    deposit = domain.get_host(0).deposits["module-2"]
     deposit.on_channel_message(RESPONSE_CODEC.encode(FetchSecretsResponse(b"anything")))
     assert not deposit.is_open
 
@@ -208,23 +210,23 @@ def test_unrequested_secrets_close_the_connection(domain: MemorySlotDomain) -> N
 def test_an_outdated_escrow_is_ignored() -> None:
     """It may have an unused secret of the same generation."""
     domain = MemorySlotDomain(3)
-    domain.with_key()
-    host, away = domain.at(0), domain.keepers.pop("module-3")
+    domain.install_domain_key()
+    host, away = domain.get_host(0), domain.keepers.pop("module-3")
     host.start()
-    domain.install(drop(domain))
+    domain.install(make_drop_token(domain))
     domain.keepers = {"module-3": away, **domain.keepers}  # it is asked first
     host.start()
-    assert host.event_log.events("root secret not kept")[-1]["keeper"] == "module-3"
+    assert host.event_log.find_events("root secret not kept")[-1]["keeper"] == "module-3"
     assert host.module.membership.installed_domain.state == domain.state
 
 
 def test_new_secrets_replace_the_old_ones() -> None:
     """The old ones are wiped. Other slots do not change."""
-    keeper = RootSecretEscrow(DICE)
-    first, other = Secret.random(40, DICE), Secret.random(40, DICE)
+    keeper = RootSecretEscrow(RANDOMNESS)
+    first, other = Secret.random(40, RANDOMNESS), Secret.random(40, RANDOMNESS)
     keeper.store(SLOT, first)
     keeper.store(bytes(range(16)), other)
-    keeper.store(SLOT, Secret.random(40, DICE))
+    keeper.store(SLOT, Secret.random(40, RANDOMNESS))
     with pytest.raises(ValueError, match="released"):
         first.view[0]
     assert keeper.fetch(bytes(range(16))) is other
@@ -232,7 +234,7 @@ def test_new_secrets_replace_the_old_ones() -> None:
 
 def test_an_escrow_has_a_limited_number_of_slots() -> None:
     """Existing slots still work at the limit."""
-    keeper = RootSecretEscrow(DICE)
+    keeper = RootSecretEscrow(RANDOMNESS)
     for number in range(MAX_MODULES_WITH_STORED_SECRETS):
         keeper.store(number.to_bytes(16, "big"), Secret.zeros(40))
     with pytest.raises(FormatError, match="maximum"):
@@ -240,7 +242,7 @@ def test_an_escrow_has_a_limited_number_of_slots() -> None:
     keeper.store(SLOT, Secret.zeros(40))
 
 
-class Heard:
+class RecordingChannel:
     """A client that records the answers of an escrow."""
 
     def __init__(self) -> None:
@@ -256,7 +258,7 @@ class Heard:
         self.open = False
 
 
-def keep(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
+def make_store_request(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
     """Return the request to store secrets, sealed to a key."""
     return REQUEST_CODEC.encode(
         StoreSecretsRequest(slot, encrypt_to_public_key(to, build_sealing_info(sealed_for), bytes(40)))
@@ -265,12 +267,12 @@ def keep(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
 
 def test_an_escrow_uses_each_key_once() -> None:
     """A replayed message closes the connection and changes nothing."""
-    keeper, heard = RootSecretEscrow(DICE), Heard()
+    keeper, heard = RootSecretEscrow(RANDOMNESS), RecordingChannel()
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
     (ready,) = heard.answers
     assert isinstance(ready, EscrowReadyResponse)
-    message = keep(ready.key)
+    message = make_store_request(ready.key)
     connection.on_channel_message(message)
     kept = keeper.fetch(SLOT)
     assert heard.open
@@ -282,12 +284,14 @@ def test_an_escrow_uses_each_key_once() -> None:
 @pytest.mark.parametrize("wrong", ["another slot", "no request", "nothing"])
 def test_an_invalid_request_closes_the_connection(wrong: str) -> None:
     """The escrow stores nothing."""
-    keeper, heard = RootSecretEscrow(DICE), Heard()
+    keeper, heard = RootSecretEscrow(RANDOMNESS), RecordingChannel()
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
     (ready,) = heard.answers
     assert isinstance(ready, EscrowReadyResponse)
-    message = {"another slot": keep(ready.key, b"\x01" * 16), "no request": b"\x00", "nothing": b""}[wrong]
+    message = {"another slot": make_store_request(ready.key, b"\x01" * 16), "no request": b"\x00", "nothing": b""}[
+        wrong
+    ]
     connection.on_channel_message(message)
     assert not heard.open
     assert keeper.fetch(SLOT) is keeper.fetch(b"\x01" * 16) is None
@@ -295,11 +299,11 @@ def test_an_invalid_request_closes_the_connection(wrong: str) -> None:
 
 def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
     """The answer is empty if nothing is stored."""
-    keeper, heard, key = RootSecretEscrow(DICE), Heard(), RecipientKey.generate(DICE)
+    keeper, heard, key = RootSecretEscrow(RANDOMNESS), RecordingChannel(), RecipientKey.generate(RANDOMNESS)
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
     connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public_key)))
-    keeper.store(SLOT, Secret.random(40, DICE))
+    keeper.store(SLOT, Secret.random(40, RANDOMNESS))
     connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public_key)))
     nothing, something = heard.answers[1:]
     assert nothing == FetchSecretsResponse(b"")
@@ -311,10 +315,10 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
 
 def test_a_slot_restores_only_the_secret_of_its_file() -> None:
     """The next secret is generated again at each start."""
-    before = RootSecretsInMemory(SLOT, 0, lambda _: True, DICE)
+    before = RootSecretsInMemory(SLOT, 0, lambda _: True, RANDOMNESS)
     before.record_revision_held_by_peer("keeper", before.revision)
     present = before.create_new_root_secret(0)
-    slot = RootSecretsInMemory(SLOT, 1, present.equals, DICE)
+    slot = RootSecretsInMemory(SLOT, 1, present.equals, RANDOMNESS)
     for _ in range(2):  # from one keeper, and from another, which changes nothing any more
         with before.serialize() as content:
             slot.restore(content)

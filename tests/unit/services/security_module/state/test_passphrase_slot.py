@@ -11,40 +11,40 @@ from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 pytestmark = pytest.mark.slow
 
 CONTENT = b"who the module is"
-RIGHT = "the right one"
+CORRECT_PASSPHRASE = "the right one"
 
 
-def slot_of(disk: MemoryDisk, passphrase: str) -> RootSecretsUnderPassphrase:
+def make_slot(disk: MemoryDisk, passphrase: str) -> RootSecretsUnderPassphrase:
     """Return the slot for a passphrase."""
     return RootSecretsUnderPassphrase(
         disk, SeededRandomness(1, "slot"), Secret.from_buffer(bytearray(passphrase.encode()))
     )
 
 
-def file_of(disk: MemoryDisk, passphrase: str = RIGHT) -> ModuleFile:
+def make_module_file(disk: MemoryDisk, passphrase: str = CORRECT_PASSPHRASE) -> ModuleFile:
     """Return the module's file as at a start."""
-    return ModuleFile(slot_of(disk, passphrase), disk, SeededRandomness(2, "file"))
+    return ModuleFile(make_slot(disk, passphrase), disk, SeededRandomness(2, "file"))
 
 
 def test_a_slot_opens_with_its_passphrase_only() -> None:
     """Also after a renewal. A wrong passphrase is reported as such."""
     disk = MemoryDisk(SeededRandomness(3, "disk"))
-    file_of(disk).save(b"before")
-    file_of(disk).save_under_new_root_secret(CONTENT)
+    make_module_file(disk).save(b"before")
+    make_module_file(disk).save_under_new_root_secret(CONTENT)
     assert sorted(disk.snapshot()) == ["module.sealed", "passphrase-slot-0"]
-    opened = file_of(disk).read()
+    opened = make_module_file(disk).read()
     assert opened is not None
     assert bytes(opened.view) == CONTENT
     with pytest.raises(ForbiddenError, match="passphrase is wrong"):
-        file_of(disk, "a wrong one")
+        make_module_file(disk, "a wrong one")
 
 
 def test_an_interrupted_destruction_is_completed() -> None:
     """An overwritten file is removed at the next start."""
     disk = MemoryDisk(SeededRandomness(3, "disk"))
-    file_of(disk).save(CONTENT)
+    make_module_file(disk).save(CONTENT)
     disk.write("passphrase-slot-0", bytes(121))
-    assert slot_of(disk, RIGHT).load_secrets().keys() == {1}
+    assert make_slot(disk, CORRECT_PASSPHRASE).load_secrets().keys() == {1}
     assert "passphrase-slot-0" not in disk.snapshot()
 
 
@@ -54,4 +54,4 @@ def test_a_damaged_slot_is_not_a_wrong_passphrase(content: bytes) -> None:
     disk = MemoryDisk(SeededRandomness(3, "disk"))
     disk.write("passphrase-slot-1", content)
     with pytest.raises(OperatorError, match="passphrase-slot-1 is damaged"):
-        slot_of(disk, RIGHT).load_secrets()
+        make_slot(disk, CORRECT_PASSPHRASE).load_secrets()

@@ -13,7 +13,7 @@ from tests.simulators.simulated_host import SeededRandomness
 CONTENT = b"who the module is"
 
 
-class Died(BaseException):
+class SimulatedCrash(BaseException):
     """The process was killed."""
 
 
@@ -22,7 +22,7 @@ def die_at(side: FailpointPosition, step: DurableWriteKind) -> None:
 
     def reached(point: Failpoint) -> None:
         if point == Failpoint(side, step):
-            raise Died
+            raise SimulatedCrash
 
     set_failpoint_hook(reached)
 
@@ -41,7 +41,7 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
         file.save_under_new_root_secret(CONTENT)
     die_at(side, step)
     try:
-        with pytest.raises(Died):
+        with pytest.raises(SimulatedCrash):
             file.save_under_new_root_secret(CONTENT)
     finally:
         set_failpoint_hook(None)

@@ -9,27 +9,27 @@ from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 
-def _disk() -> MemoryDisk:
+def _make_disk() -> MemoryDisk:
     return MemoryDisk(SeededRandomness(0, "disk"))
 
 
-def _wake(disk: MemoryDisk, name: str = "module") -> str:
+def _open_store(disk: MemoryDisk, name: str = "module") -> str:
     randomness = SeededRandomness(1, name)
     return open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness).identity.fingerprint
 
 
 def test_the_identity_survives_a_restart() -> None:
     """Another module has other keys."""
-    disk = _disk()
-    first = _wake(disk)
+    disk = _make_disk()
+    first = _open_store(disk)
     assert first.startswith("SHA256:")
-    assert _wake(disk, "after a restart") == first
-    assert _wake(_disk(), "another") != first
+    assert _open_store(disk, "after a restart") == first
+    assert _open_store(_make_disk(), "another") != first
 
 
-def test_no_key_is_on_disk_in_clear() -> None:
+def test_no_key_is_on_disk_in_plaintext() -> None:
     """Neither seed is in any file."""
-    disk = _disk()
+    disk = _make_disk()
     randomness = SeededRandomness(1, "module")
     identity = open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness).identity
     resting = b"".join(disk.snapshot().values())
@@ -40,9 +40,9 @@ def test_no_key_is_on_disk_in_clear() -> None:
 
 def test_an_interrupted_first_start_is_repeated() -> None:
     """A root slot without an identity gets a new one."""
-    disk = _disk()
+    disk = _make_disk()
     RootSecretsInFiles(disk, SeededRandomness(2, "slot")).create_new_root_secret(0)
-    assert _wake(disk) == _wake(disk)
+    assert _open_store(disk) == _open_store(disk)
 
 
 @pytest.mark.parametrize(
@@ -58,8 +58,8 @@ def test_an_interrupted_first_start_is_repeated() -> None:
 )
 def test_damaged_files_stop_the_module(damage: str) -> None:
     """With advice. Nothing is generated again."""
-    disk = _disk()
-    _wake(disk)
+    disk = _make_disk()
+    _open_store(disk)
     files = disk.snapshot()
     root, identity = files["root-slot-1"], files["module.sealed"]
     if damage == "root slot gone":
@@ -76,34 +76,34 @@ def test_damaged_files_stop_the_module(damage: str) -> None:
         disk.write("module.sealed", identity[:-1] + bytes((identity[-1] ^ 1,)))
     before = disk.snapshot()
     with pytest.raises(OperatorError):
-        _wake(disk)
+        _open_store(disk)
     assert disk.snapshot() == before
 
 
 def test_an_empty_root_slot_is_refused() -> None:
     """A new identity would not be protected."""
-    disk = _disk()
+    disk = _make_disk()
     disk.write("root-slot-1", b"")
     with pytest.raises(OperatorError, match="root secret is damaged"):
-        _wake(disk)
+        _open_store(disk)
 
 
 def test_the_generation_in_the_header_is_authenticated() -> None:
     """A file does not open as one of another generation."""
-    disk = _disk()
-    _wake(disk)
+    disk = _make_disk()
+    _open_store(disk)
     files = disk.snapshot()
     disk.write("root-slot-0", (2).to_bytes(8, "big") + files["root-slot-1"][8:])
     disk.write("module.sealed", b"\x01" + (2).to_bytes(8, "big") + files["module.sealed"][9:])
     before = disk.snapshot()
     with pytest.raises(OperatorError, match="was modified"):
-        _wake(disk)
+        _open_store(disk)
     assert disk.snapshot() == before
 
 
 def test_a_file_of_another_version_stops_the_module() -> None:
     """The message names the reason."""
-    disk = _disk()
+    disk = _make_disk()
     randomness = SeededRandomness(1, "module")
     open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
     file = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness)
@@ -111,4 +111,4 @@ def test_a_file_of_another_version_stops_the_module() -> None:
     assert content is not None
     file.save(bytes(content.view) + b"no position")
     with pytest.raises(OperatorError, match="another version"):
-        _wake(disk)
+        _open_store(disk)
