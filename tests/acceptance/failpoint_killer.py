@@ -55,7 +55,7 @@ class Kill:
 
 
 class FailpointKiller:
-    """Runs in a thread of its own; other threads may call ``hold`` and ``let_go`` meanwhile."""
+    """Runs in a thread of its own; other threads may call ``keep_down`` and ``bring_up`` meanwhile."""
 
     def __init__(self, roles: ServiceProcesses, most: int = DEFAULT_MAX_KILLS) -> None:
         """Limit how often a service is killed on one side of a step, per round."""

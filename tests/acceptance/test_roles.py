@@ -103,7 +103,8 @@ def environment(
     (tmp_path / "config").write_text(
         f"[profile alice]\naws_access_key_id = {access_key['AccessKeyId']}\n"
         f"aws_secret_access_key = {access_key['SecretAccessKey']}\n"
-        f"[profile payments]\nrole_arn = {ACCOUNT_ARN_PREFIX}:role/payments\nsource_profile = alice\nexternal_id = id-7\n"
+        f"[profile payments]\nrole_arn = {ACCOUNT_ARN_PREFIX}:role/payments\nsource_profile = alice\nexternal_id = "
+        "id-7\n"
     )
     endpoints = {name: value for name, value in service.environment.items() if "ACCESS_KEY" not in name}
     own = {

@@ -37,7 +37,7 @@ def installation(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def target(installation):
-    return create_target(installation, installation.s3(retries=NO_RETRIES))
+    return create_target(installation, installation.create_s3_client(retries=NO_RETRIES))
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_a_null_delete_marker_of_an_earlier_release_refuses_writes_until_it_is_d
     set_versioning(history, "Enabled")
     write(history, b"old")
     s3, store, name = (
-        installation.s3(),
+        installation.create_s3_client(),
         create_object_store_client(installation),
         {"Bucket": history.bucket, "Key": "a"},
     )
@@ -109,7 +109,7 @@ def test_a_null_delete_marker_of_an_earlier_release_refuses_writes_until_it_is_d
 
 def test_a_conditional_write_never_hides_an_upload_that_began_earlier(installation, target, history):
     set_versioning(history, "Enabled")
-    s3, name = installation.s3(signature_version="s3v4"), {"Bucket": history.bucket, "Key": "a"}
+    s3, name = installation.create_s3_client(signature_version="s3v4"), {"Bucket": history.bucket, "Key": "a"}
     etag = s3.put_object(**name, Body=b"first")["ETag"]
     upload = {"Key": "a", "UploadId": s3.create_multipart_upload(**name)["UploadId"]}
     part = s3.upload_part(**name | upload, PartNumber=1, Body=b"part")["ETag"]

@@ -53,7 +53,7 @@ def process(request, installation, store):
 @pytest.fixture
 def target(request, installation, store, process):
     gateway = request.getfixturevalue("gateway") if store == RADOSGW else None
-    return create_target(installation, process.s3(retries=NO_RETRIES), gateway)
+    return create_target(installation, process.create_s3_client(retries=NO_RETRIES), gateway)
 
 
 @pytest.fixture
@@ -294,7 +294,7 @@ def test_ceph_gets_no_expiration_rule_together_with_suspended_versioning(target)
 @pytest.mark.parametrize("store", [RADOSGW])
 def test_ceph_keeps_an_expired_version_null_while_versioning_is_suspended(process, target, backend):
     """Release 0.3.0 accepted such a rule. No content is lost in a bucket that still has one."""
-    client, bucket = process.s3(), History(target).bucket
+    client, bucket = process.create_s3_client(), History(target).bucket
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
     for key in ("expired", "kept"):

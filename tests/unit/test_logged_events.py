@@ -40,7 +40,7 @@ def parse_logging_call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, s
     words = [one.value for one in arguments if isinstance(one, ast.Constant) and isinstance(one.value, str)]
     events = [word for word in words if word not in LEVELS and re.fullmatch("[a-z][a-z_ ]*", word)]
     fields = {word.arg for word in node.keywords if word.arg}
-    is_wrapper = path.parent.name in {"bootstrap", "runtime"}  # the functions in WITH_REASON
+    is_wrapper = path.parent.name in {"bootstrap", "runtime"}  # the functions in REASON_LOGGER_FACTORIES
     if name in REASON_LOGGER_FACTORIES and events:
         yield path.name, events[0], {"reason"}, True
     elif name in LOGGING_FUNCTIONS and events:

@@ -29,7 +29,8 @@ REGISTRY_HOSTS = [
 ]
 BUILD_DIRECTORIES = [f"/{name}/" for name in ("work", "root", "home")]
 BUILD_ENVIRONMENT_PATTERN = re.compile(
-    rf"(?:{'|'.join(map(re.escape, REGISTRY_HOSTS))})|(?<![\w.{{}}%*-])(?:{'|'.join(map(re.escape, BUILD_DIRECTORIES))})",
+    rf"(?:{'|'.join(map(re.escape, REGISTRY_HOSTS))})"
+    rf"|(?<![\w.{{}}%*-])(?:{'|'.join(map(re.escape, BUILD_DIRECTORIES))})",
     re.IGNORECASE,
 )
 

@@ -124,7 +124,7 @@ class DomainDirectory:
         """
         encoded = disk.read(GENESIS_FILE)
         if encoded is None:
-            raise NoDomain("there is no genesis file (the domain's initial state) in the domain directory")
+            raise NoDomain("there is no genesis in the domain directory")
         self._disk = disk
         self.genesis = encoded
         self._state = genesis.verify_genesis(encoded)

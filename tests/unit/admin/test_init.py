@@ -606,7 +606,7 @@ def test_no_symlink_in_the_data_of_another_user_is_followed(root: Path, victim: 
         link.hardlink_to(victim)
     else:
         link.symlink_to(victim)
-    with pytest.raises(ForbiddenError, match="is a symbolic link"):
+    with pytest.raises(ForbiddenError, match=r"is a (symbolic )?link"):
         run_init(root)
     assert read_file_mode(victim) == 0o600
 
@@ -616,5 +616,5 @@ def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     incoming = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY
     incoming.rename(root / "elsewhere")
     incoming.symlink_to(root / "elsewhere")
-    with pytest.raises(ForbiddenError, match="is a symbolic link"):
+    with pytest.raises(ForbiddenError, match=r"is a (symbolic )?link"):
         run_init(root)

@@ -108,7 +108,7 @@ def edit_all(table: Any, untouched: set[tuple[type, str]]) -> Any:
 
 
 def test_the_tests_here_use_every_option() -> None:
-    """Add a new setting to WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
+    """Add a new setting to PLAN_WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
     unused = {
         name
         for name, value in HostSettings().to_settings_dict().items()

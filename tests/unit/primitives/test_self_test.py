@@ -77,7 +77,7 @@ def _derive_incorrectly(*arguments: object) -> None:
 BROKEN_PRIMITIVES = {
     "SHA-256": ("sha256", lambda *parts: bytes(32)),
     "HMAC-SHA-256": ("Mac", _BrokenMac),
-    "key derivation": ("derive", _derive_incorrectly),
+    "key derivation": ("derive_key_material", _derive_incorrectly),
     "sealing": ("seal", lambda *arguments: b"abc"),
     "opening": ("unseal", lambda *arguments: b"xyz"),
     "frames": ("FrameCipher", _BrokenCipher),

@@ -68,7 +68,7 @@ class ArchivedTrail:
         self._reader: TrailReader | None = None
         """Positioned at the end of the last archived file; None if the next file must start a new trail."""
 
-    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
+    async def process_audit_files(self, status: archiving.TrailStatus) -> None:
         """Verify and store every finished audit file that the archive lacks."""
         if not 0 < status.first <= status.last:
             return
@@ -181,7 +181,7 @@ class AuditFileCleanup:
         self._source = source
         self._key = key
 
-    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
+    async def process_audit_files(self, status: archiving.TrailStatus) -> None:
         """Let the security module delete its expired audit files, after verifying their copies in every archive.
 
         The module's own retention settings decide which files have expired.
@@ -226,7 +226,7 @@ class EventDelivery:
         self.missing_count = 0
         """Number of finished audit files that are not sent yet."""
 
-    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
+    async def process_audit_files(self, status: archiving.TrailStatus) -> None:
         """Send every finished audit file that the collector lacks."""
         file = f"{status.module.hex()}-{sha256(self.name.encode()).hex()[:16]}"
         stored = self._disk.read(file)
@@ -340,14 +340,11 @@ class Archiver:
         deliveries = [EventDelivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]
         self._destinations += [*copies, *deliveries]
         repeat = partial(self._poll, source)
-        yield from (repeat(copy.remove_expired_audit_files, "trail_not_archived", copy.name) for copy in copies)
+        yield from (repeat(copy.process_audit_files, "trail_not_archived", copy.name) for copy in copies)
         yield from (
-            repeat(delivery.remove_expired_audit_files, "events_not_delivered", delivery.name)
-            for delivery in deliveries
+            repeat(delivery.process_audit_files, "events_not_delivered", delivery.name) for delivery in deliveries
         )
-        yield repeat(
-            AuditFileCleanup(copies, source, self._key).remove_expired_audit_files, "part_not_removed", address
-        )
+        yield repeat(AuditFileCleanup(copies, source, self._key).process_audit_files, "part_not_removed", address)
 
     async def _poll(
         self,

@@ -408,8 +408,8 @@ def test_a_watchdog_signalled_while_starting_its_child_stops_the_child(monkeypat
 
 @pytest.mark.parametrize("elsewhere", [False, True])
 def test_a_watchdog_signalled_during_the_restart_delay_exits_immediately(
-    monkeypatch: pytest.MonkeyPatch, elsewhere: bool
-) -> None:  # noqa: FBT001
+    monkeypatch: pytest.MonkeyPatch, *, elsewhere: bool
+) -> None:
     """The wait ends, and no further child is started."""
     monkeypatch.setattr(children, "INITIAL_RESTART_DELAY_SECONDS", 600.0)
     told: list[str] = []

@@ -80,7 +80,7 @@ class World:
 
         async def work() -> None:
             for job in jobs or (*self.copies, self.delivery, self.removal):
-                await job.remove_expired_audit_files(await self.module.trail.fetch_status())
+                await job.process_audit_files(await self.module.trail.fetch_status())
 
         asyncio.run(work())
 

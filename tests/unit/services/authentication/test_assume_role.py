@@ -260,7 +260,7 @@ def test_session_policies_limit_what_a_session_can_do(service):
         PolicyVersion(number, ASSUME_ROLE_POLICY.replace("sts:*", f"kms:{number}"), 0) for number in (1, 2)
     )
     managed = ManagedPolicy(READ_POLICY_ARN, "ANPAREAD", versions, 2, 2)
-    service.credentials.store(replace(service.credentials.current, policies=(managed,)))
+    service.credentials.save_new_version(replace(service.credentials.current, policies=(managed,)))
     inline = json.dumps(json.loads(ASSUME_ROLE_POLICY), indent=1)
     attached = service.identify_caller(
         service.assume_role(alice, APP, Policy=inline, **{"PolicyArns.member.1.arn": READ_POLICY_ARN})

@@ -70,7 +70,7 @@ def test_block_public_policy_rejects_policies_that_admit_unnamed_accounts(servic
         PUBLIC_LIST_STATEMENT | {"Effect": "Deny"},
         PUBLIC_LIST_STATEMENT | {"Condition": condition},
     )
-    verdict = service.ask("PUT", "/bucket?policy=", body=policy)
+    verdict = service.authorize("PUT", "/bucket?policy=", body=policy)
     assert getattr(verdict, "message", "").startswith("Statement 3 allows every principal") is is_public
     assert bool(getattr(verdict, "record", b"")) is not is_public
 
@@ -86,7 +86,7 @@ def test_restrict_public_buckets_keeps_other_accounts_out_while_the_policy_is_pu
     service.expect_allowed("GET", "/bucket", STRANGER)
     change(service, "PUT", "publicAccessBlock", format_block(RestrictPublicBuckets="true"))
     assert service.expect_denied("GET", "/bucket", STRANGER) == "AccessDenied"
-    service.expect_allowed("GET", "/bucket", service.user("colleague"))
+    service.expect_allowed("GET", "/bucket", service.create_user("colleague"))
     change(service, "PUT", "policy", format_policy(STRANGER_LIST_STATEMENT))
     service.expect_allowed("GET", "/bucket", STRANGER)
 
@@ -120,7 +120,7 @@ def test_invalid_and_unsupported_settings_are_rejected(service, setting, body, c
 )
 def test_an_error_in_a_bucket_policy_names_the_statement_and_the_value(service, elements, problem):
     statement = {name: value for name, value in (PUBLIC_LIST_STATEMENT | elements).items() if value is not None}
-    verdict = service.ask("PUT", "/bucket?policy=", body=format_policy(PUBLIC_LIST_STATEMENT, statement))
+    verdict = service.authorize("PUT", "/bucket?policy=", body=format_policy(PUBLIC_LIST_STATEMENT, statement))
     assert (verdict.code, verdict.message[:13]) == ("MalformedPolicy", "Statement 2: ")
     assert problem in verdict.message
 

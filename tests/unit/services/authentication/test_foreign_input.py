@@ -35,10 +35,10 @@ class OtherHost:
     def __init__(self, sealed, key):
         self._response = NewerIdentityStore(sealed, key)
 
-    async def fetch_newer(self, *_):
+    async def fetch_identity_store_if_newer(self, *_):
         return self._response
 
-    def get_current_clients(self):
+    def get_clients_for_configured_peers(self):
         return {"other": self}
 
     def refresh(self):

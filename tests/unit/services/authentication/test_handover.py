@@ -41,7 +41,7 @@ def test_a_new_host_gets_the_identity_store_with_its_key():
     assert joining.is_refused()
     assert not joining.first.follow()
     key = joining.first.register_ben()
-    assert asyncio.run(joining.second.join("a")).knows(key)
+    assert asyncio.run(joining.second.join("a")).has_access_key(key)
 
 
 def test_unauthorized_requesters_get_nothing():
@@ -71,7 +71,7 @@ def test_a_removed_host_gets_nothing_from_a_host_that_missed_the_removal():
     assert second.credentials.file.ciphertext == first.credentials.file.ciphertext
     assert not second.follow()  # nor does it take the removed one for a new one
     with pytest.raises(PeerUnavailable):
-        asyncio.run(third.make_peer_client("b").fetch_newer(0, b""))
+        asyncio.run(third.make_peer_client("b").fetch_identity_store_if_newer(0, b""))
 
 
 @pytest.mark.parametrize("what", ["recipient", "generation", "key_id", "nonce"])

@@ -334,7 +334,7 @@ INTERNAL_FAILURES: dict[str, tuple[str, Exception, str]] = {
 
 
 @pytest.mark.parametrize(("where", "error", "code"), INTERNAL_FAILURES.values(), ids=INTERNAL_FAILURES.keys())
-def test_trouble_of_ours_is_told_without_detail(where: str, error: Exception, code: str) -> None:
+def test_internal_errors_reveal_no_details(where: str, error: Exception, code: str) -> None:
     """A server fault that clients retry; the operator learns the request's id and the kind of the failure."""
 
     def raising(_item: WorkItem) -> WorkItemResult:

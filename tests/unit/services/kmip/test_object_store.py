@@ -119,7 +119,7 @@ class Installation:
             raise self.module_failures.pop()
         return self.front_end.submit(item)[0]
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Tell the module of written records."""
         self.front_end.announce_written_metadata(*heads)
 

@@ -106,7 +106,7 @@ def test_a_nonce_for_generated_secrets_is_drawn_after_them(
         drawn.append(randomness.generate_bytes(size))
         return drawn[-1]
 
-    monkeypatch.setattr(customer.vault, "_randomness", SimpleNamespace(fill=fill, token=token))
+    monkeypatch.setattr(customer.vault, "_randomness", SimpleNamespace(fill=fill, generate_bytes=token))
     body = json.dumps({"KeyId": customer.key, **members}).encode()
     item = partial(customer.front_end.make_work_item, operation, body, customer.front_end.records[customer.key])
     answers = [json.loads(bytes(outcome.body)) for outcome in customer.front_end.submit(*(item() for _ in range(4)))]

@@ -64,7 +64,7 @@ class Objects:
     async def build_envelope(self, data_key, _key, _described):
         return EnvelopeMetadata(data_key)
 
-    async def find_source(self, _received):
+    async def find_copy_source(self, _received):
         return SimpleNamespace(size=10, etag="1", response=SimpleNamespace(headers={}))
 
 

@@ -149,7 +149,10 @@ CONSTRAINT_VIOLATION_CASES = {
             (
                 "'[a, ]'",
                 "tagKeys",
-                f"Member must satisfy constraint: [Member must have length less than or equal to 128, {NOT_EMPTY_MESSAGE}]",
+                (
+                    "Member must satisfy constraint: [Member must have length less than or equal to 128, "
+                    f"{NOT_EMPTY_MESSAGE}]"
+                ),
             )
         ],
     ),
@@ -160,7 +163,10 @@ CONSTRAINT_VIOLATION_CASES = {
             (
                 f"'[{'a, ' * 9}]'",
                 "grantTokens",
-                f"Member must satisfy constraint: [Member must have length less than or equal to 8192, {NOT_EMPTY_MESSAGE}]",
+                (
+                    "Member must satisfy constraint: [Member must have length less than or equal to 8192, "
+                    f"{NOT_EMPTY_MESSAGE}]"
+                ),
             )
         ],
     ),
