@@ -218,7 +218,7 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
 
 def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
-    """Return the key store with ``key`` bound to the KMS key ``resource``; unchanged if it is already bound to it.
+    """Return the key store with ``key`` bound to the KMS key ``resource``; unchanged if that binding exists.
 
     Raises XksKeyAlreadyInUseException if ``key`` is bound to another KMS key.
     """
@@ -231,9 +231,9 @@ def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyS
 
 
 def get_state_of_backed_kms_key(binding: BackingKeyMapping, metadata: KeyMetadata) -> BoundKeyState | None:
-    """Return the state of a KMS key in a custom key store: "ended" if it was deleted or shredded, else "living".
+    """Return the state to report to a KMS key's custom key store: "ended" if deleted or shredded, else "living".
 
-    Returns None if ``metadata`` does not describe the KMS key and the backing key that ``binding`` names.
+    Returns None unless ``metadata`` has the same key ARN, key store and backing key as ``binding``.
     """
     store_key = metadata.store
     if store_key is None or (metadata.arn, store_key.store, store_key.key) != (

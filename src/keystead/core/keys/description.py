@@ -27,7 +27,10 @@ def to_api_timestamp(time_ms: int) -> float:
 
 
 def describe_key_metadata(metadata: KeyMetadata, now: int, *, connected: bool = True) -> shapes.KeyMetadata:
-    """Return the KeyMetadata of a DescribeKey response; for ``connected``, see ``get_effective_state``."""
+    """Return the KeyMetadata of a DescribeKey response.
+
+    ``connected`` is False if the key is in a custom key store that is disconnected.
+    """
     state = get_effective_state(metadata, now, connected=connected)
     return shapes.KeyMetadata(
         aws_account_id=metadata.account,
@@ -59,7 +62,7 @@ def describe_supported_algorithms(metadata: KeyMetadata) -> dict[str, Any]:
 
 
 def get_deprecated_key_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpec | None:
-    """Return the value of the deprecated CustomerMasterKeySpec member, which newer specs do not have."""
+    """Return the value for the deprecated CustomerMasterKeySpec field, or None if it cannot express this key spec."""
     return _DEPRECATED_KEY_SPECS.get(spec)
 
 

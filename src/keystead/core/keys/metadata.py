@@ -18,9 +18,13 @@ from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
 ORIGINAL_METADATA_FORMAT: Final = 1
 FORMAT_WITH_DISCARDED_MATERIAL: Final = 2
+"""Adds the field ``left_under``, for keys whose material was discarded."""
 FORMAT_WITH_LAST_USE_PER_VERSION: Final = 3
+"""Adds the last-use time of each older key version, and the field ``rekeyed_from``."""
 FORMAT_WITH_REQUEST_SIGNERS: Final = 4
+"""Adds the public keys that must sign requests (``signers``)."""
 FORMAT_WITH_KMIP_OBJECT: Final = 5
+"""Adds the fields of a KMIP object."""
 _OMITTED_FIELD_COUNT_BY_FORMAT: Final = {
     ORIGINAL_METADATA_FORMAT: 5,
     FORMAT_WITH_DISCARDED_MATERIAL: 4,
@@ -174,7 +178,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     lock: Annotated[bytes, msgspec.Meta(min_length=1, max_length=512)]
     """The key that encrypts the material in the key tokens, itself encrypted to the owner's public key.
 
-    After HandOverKey, ``MATERIAL_SENT_TO_OWNER_MARKER`` or ``MATERIAL_ONLY_WITH_OWNER_MARKER``.
+    After HandOverKey, ``MARKER_MATERIAL_SENT_TO_OWNER`` or ``MARKER_OWNER_HAS_ONLY_COPY``.
     """
     domain_key: Bytes16
     """The newest domain key at the time of suspension. Old, usable copies of the material can be encrypted only under
@@ -284,14 +288,14 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def is_in_domain_hsms(self) -> bool:
-        """Whether the key material exists only in the domain's own hardware security modules."""
+        """Whether the key is in the built-in key store, so that its material exists only in Keystead's own HSMs."""
         return self.store is not None and self.store.store == BUILT_IN_KEY_STORE_ID
 
     @property
     def external_backing_key(self) -> BackingKey | None:
-        """The key in an HSM cluster or external key store that backs this KMS key, or None.
+        """The key that backs this KMS key in a customer's HSM cluster or external key store, or None.
 
-        It is also None for a key whose material is in the domain's own hardware security modules.
+        Keys in the built-in key store (Keystead's own HSMs) have no external backing key.
         """
         return None if self.is_in_domain_hsms else self.store
 
@@ -328,8 +332,8 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     def map_key_version_to_this_region(self, number: int) -> int:
         """Translate a key version number, such as one in a ciphertext, to the number that this region uses.
 
-        The two differ if another region already encrypts with a new version that this region still stores as pending
-        (number 0).
+        During a rotation, another region may already encrypt with the new version while it is still pending here. That
+        version's number is then translated to 0, the number of the pending version.
         """
         has_pending = self.multi_region is not None and self.pending is not None and self.pending.has_material
         return PENDING_VERSION_NUMBER if has_pending and number == len(self.versions) + 1 else number

@@ -59,10 +59,11 @@ def build_next_state(
     removed: tuple[int, ...] = (),
     **fields: Any,  # noqa: ANN401, fields of KeyMetadata by name
 ) -> KeyChange:
-    """Return a change to a key's record that sets these metadata fields.
+    """Build the next state of a key's record, and return it as a change to write to the database.
 
-    The change also stores ``tokens`` (encrypted key material), deletes the material of the ``removed`` versions, and
-    replaces ``attachments`` (such as the policy or tags). Raises the same errors as ``write_metadata``.
+    ``fields`` are the metadata fields to set. ``tokens`` is encrypted key material to store, and ``removed`` lists the
+    versions whose material is deleted. ``attachments`` holds replacements for the key's policy, tags or similar data.
+    Raises the same errors as ``write_metadata``.
     """
     metadata = record_regions_to_notify(
         key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields)
@@ -78,7 +79,10 @@ def build_next_state(
 
 
 def update_digests_of_wrapped_material(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
-    """Return the metadata changes that record the SHA-256 of each version's newly encrypted material (``tokens``)."""
+    """Return the metadata fields to update after a key's material has been re-encrypted.
+
+    The metadata stores the SHA-256 of each version's encrypted material. ``tokens`` is the newly encrypted material.
+    """
     digests = {token.version: sha256(token.token) for token in tokens}
 
     def update_digest(version: KeyVersion) -> KeyVersion:

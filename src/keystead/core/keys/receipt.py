@@ -64,9 +64,9 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def undestroyed_sealing_keys(self) -> tuple[SealingKeyRecord, ...]:
-        """The security modules' private keys that may still exist and could indirectly decrypt the material.
+        """The sealing keys that may still exist. Shredding is complete if there are none.
 
-        Shredding is complete if there are none.
+        A sealing key is a security module's key pair. It can decrypt the domain keys that protected the key material.
         """
         return tuple(
             holder
@@ -100,10 +100,11 @@ RECEIPT_CODEC: Final[DocumentCodec[KeyShreddingReceipt]] = DocumentCodec(
 def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> bytes:
     """Return the encoded, unsigned body of a receipt that certifies the destruction of this key.
 
-    Raises:
-        NotShredded: the key is not destroyed yet. It is not marked for destruction (shredding), or its primary key in
-            another region may still replicate the material here, or a domain key that can decrypt the material exists.
-        RecordError: the record lacks the encrypted material of a key version.
+    Raises RecordError if the record lacks the encrypted material of a key version. Raises NotShredded if:
+
+    - the key is not marked for shredding;
+    - its primary key in another region may still replicate the material here; or
+    - a domain key that can decrypt the material still exists.
     """
     metadata = key.metadata
     progress = compute_shredding_progress(metadata, key.get_domain_keys_by_version(), state)

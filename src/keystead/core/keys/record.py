@@ -80,7 +80,7 @@ class KeyChange(msgspec.Struct, frozen=True, array_like=True):
 
 
 class KeyTokenChange(msgspec.Struct, frozen=True, array_like=True):
-    """A new or rewrapped key token."""
+    """The new or re-encrypted material of one key version (a key token), to be written to the database."""
 
     version: int
     domain_key: DomainKeyId

@@ -25,7 +25,10 @@ class KeyReader(Protocol):
         """Return the id of the key that an alias points to according to the index, or None."""
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
-        """Return up to ``limit`` records with ids above ``after``, sorted by id. They hold only the sealed metadata."""
+        """Return up to ``limit`` key records whose IDs come after ``after``, sorted by ID.
+
+        Only each key's encrypted metadata is loaded, not its material, policy or other data.
+        """
 
     async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
@@ -58,7 +61,7 @@ class KeyReader(Protocol):
         """
 
     async def count_keys(self) -> int:
-        """Return the number of keys that were not deleted, for status output only."""
+        """Return the number of keys, excluding deleted ones. The count is used only in status output."""
 
 
 class SealedMetadataReader(Protocol):

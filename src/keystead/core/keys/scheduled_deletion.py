@@ -51,7 +51,10 @@ DUE_DATE_CONFIRMATION_CODEC: Final[DocumentCodec[DueDateConfirmation]] = Documen
 
 
 def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
-    """Return the latest deletion or expiry date that has passed; raises EndNotDue if none has."""
+    """Return the most recent past date on which the key or its imported material was due for deletion.
+
+    Raises EndNotDue if nothing is due for deletion yet.
+    """
     end_dates = (
         ()
         if metadata.shredded
@@ -68,7 +71,7 @@ def confirm_deletion_is_due(
 ) -> bytes:
     """Return this module's signed confirmation that a key, or its imported material, is due for deletion.
 
-    If neither the key's deletion date nor an expiry date of its material has passed, this raises EndNotDue.
+    Raises EndNotDue if nothing is due for deletion yet.
     """
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
@@ -81,11 +84,11 @@ def verify_deletion_is_due(
 ) -> int:
     """Verify a second module's signed confirmation that a key, or its imported material, is due for deletion.
 
-    Returns the deletion or expiry date that has passed by the clocks of both modules; the latest, if several have. If
-    this module is the only active member of the domain, no confirmation is needed.
+    Returns a deletion or expiry date that has passed by the clocks of both modules. If there are several such dates,
+    it returns the most recent. If this module is the only active member of the domain, no confirmation is needed.
 
     Raises:
-        EndNotDue: no deletion or expiry date has passed.
+        EndNotDue: nothing is due for deletion yet.
         NotAgreed: the confirmation is missing, is for a different key record, or is not from another active module.
         FormatError, SignatureError: the confirmation is malformed, or its signature is invalid.
     """
@@ -115,7 +118,7 @@ def verify_deletion_is_due(
 
 
 def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_date: int, now: int) -> KeyTransaction:
-    """Return the change that deletes a key if that is due by ``due_date``, or else removes its expired material.
+    """Return a change that deletes the key or just its expired material, whichever is due as of ``due_date``.
 
     Two security modules must have confirmed that ``due_date`` has passed, so that one wrong clock cannot destroy a key.
     """
@@ -139,7 +142,7 @@ def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
 
 
 def build_shredded_key_fields(marked: int) -> dict[str, Any]:
-    """Return the metadata changes that mark a key for shredding at the time ``marked``."""
+    """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp."""
     return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
 
 

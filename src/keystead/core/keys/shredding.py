@@ -107,16 +107,16 @@ def compute_shredding_progress(
 def find_domain_keys_that_sealed_material(
     metadata: KeyMetadata, version: KeyVersion, state: DomainState, *last: DomainKeyId
 ) -> tuple[KnownDomainKey, ...]:
-    """Return every domain key through which a copy of this key version's material might be recovered.
+    """Return every domain key that could be used to recover a copy of this key version's material, oldest first.
 
-    The result is a consecutive run of domain keys. It ends with the newest of the domain keys that are passed as
-    ``last``, and normally starts with the domain key under which the material was first stored.
+    The first is normally the domain key under which the material was first stored. The last is the newest key in
+    ``last``.
 
-    For imported or replicated material, the run starts with the oldest domain key that existed when the material
-    arrived. Such material arrives in an encrypted message, which an attacker may have recorded. The module secrets that
-    decrypt that message also give access to the domain keys of that time.
+    For imported or replicated material, the first is the oldest domain key that existed when the material arrived. An
+    attacker may have recorded the encrypted message that carried the material. The module's private keys that decrypt
+    this message also give access to all domain keys of that time.
 
-    Raises RecordError if the domain's history has no such run.
+    Raises RecordError if the domain's history has no such range of keys.
     """
     first = _get_known_domain_key(state, DomainKeyId(version.domain_key))
     if metadata.origin == EXTERNAL_ORIGIN or metadata.multi_region is not None:
@@ -130,13 +130,10 @@ def find_domain_keys_that_sealed_material(
 def list_consecutive_domain_keys(
     state: DomainState, first: DomainKeyId, *last: DomainKeyId
 ) -> tuple[KnownDomainKey, ...]:
-    """Return a consecutive run of the domain's keys, oldest first.
+    """Return the domain keys from ``first`` through the newest key in ``last``, in order of creation.
 
-    The run starts with the domain key ``first``. It ends with the newest of the domain keys that are passed as
-    ``last``.
-
-    Key material is always re-encrypted under the newest domain key, so a copy may exist under any key of the run.
-    Raises RecordError if the domain's history has no such run.
+    Key material is always re-encrypted under the newest domain key, so a copy may exist under any key in this range.
+    Raises RecordError if the domain's history has no such range of keys.
     """
     begun, ended = (
         _get_known_domain_key(state, first).added_version,
@@ -149,8 +146,7 @@ def list_consecutive_domain_keys(
     )
     if not found:
         raise RecordError(
-            "the key record is inconsistent: the domain key that now encrypts its material "
-            "is older than the one that first encrypted it"
+            "the key record is inconsistent: its current domain key is older than its original domain key"
         )
     return tuple(found)
 
@@ -158,7 +154,7 @@ def list_consecutive_domain_keys(
 def find_recipients_of_domain_keys(
     state: DomainState, domain_keys: Iterable[KnownDomainKey]
 ) -> tuple[SealingKeyRecord, ...]:
-    """Return every module public key to which one of these domain keys was ever encrypted, oldest first."""
+    """Return the security modules' public keys that any of these domain keys was ever encrypted to, oldest first."""
     domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
     return tuple(
         holder
@@ -168,7 +164,7 @@ def find_recipients_of_domain_keys(
 
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
-    """Whether these domain keys are destroyed, along with all private keys of modules that could decrypt them."""
+    """Whether these domain keys are destroyed, and so is every private key that could decrypt them."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
 
@@ -247,7 +243,8 @@ def require_suspendable(metadata: KeyMetadata) -> None:
     if metadata.rule is not None and metadata.rule.unused:
         raise ServiceError(
             "KMSInvalidStateException",
-            f"{metadata.arn} has a rule that shreds it when unused. Delete the shredding rule before suspending it.",
+            f"{metadata.arn} has a rule that shreds it when unused. "
+            "Delete the shredding rule before you suspend the key.",
         )
     if metadata.origin != AWS_KMS_ORIGIN:
         raise _build_unsupported_error(

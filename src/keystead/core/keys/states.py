@@ -82,7 +82,10 @@ def check_key_state(
 
 
 def is_deleted_or_shredded(metadata: KeyMetadata, now: int) -> bool:
-    """Whether the key no longer exists for callers: it was deleted or shredded, or the date for that has passed."""
+    """Whether the key was deleted or shredded, or is past due to be.
+
+    Callers are told that such a key does not exist.
+    """
     return metadata.shredded > 0 or 0 < get_destruction_date(metadata) <= now
 
 
@@ -114,10 +117,10 @@ def get_effective_state(metadata: KeyMetadata, now: int, *, connected: bool = Tr
 
 
 def _is_primary_region_change_pending(metadata: KeyMetadata) -> bool:
-    """Whether this key has given up being the primary, and the new primary has not yet acknowledged that.
+    """Whether this former primary key is still waiting for the new primary to acknowledge the change of region.
 
-    A replica also waits for an acknowledgement after telling its primary that it lacks the material of a pending
-    version. This function returns False in that case.
+    Returns False for a replica that lacks the material for the next rotation. Such a replica is waiting for a different
+    acknowledgement: that of its report that the material is missing.
     """
     related = metadata.multi_region
     return (

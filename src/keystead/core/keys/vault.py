@@ -98,25 +98,25 @@ class KeyHandoverService(Protocol):
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
     def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
-        """Return the encrypted key material again that HandOverKey has sent to the key's owner.
+        """Return the same encrypted key material that HandOverKey already sent to the key's owner.
 
-        A retried request therefore gets the same response. This works until ``discard_material_sent_to_owner`` is
-        called.
+        This lets a retried request get the same response, until ``discard_material_sent_to_owner`` is called.
         """
 
     def discard_material_sent_to_owner(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
-        """Discard Keystead's copy of the encrypted key material that HandOverKey has sent to the key's owner.
+        """Discard Keystead's copy of the encrypted key material that HandOverKey sent to the key's owner.
 
-        Returns the data that the caller must store for each key version in place of the current data. The encrypted
-        material cannot be reproduced from the new data.
+        Returns a replacement record for each key version, which the caller must store. The replacement contains only
+        the secret that decrypts the owner's copy.
         """
 
     def restore_material_returned_by_owner(
         self, key: VerifiedKeyRecord, sealed_key: bytes
     ) -> tuple[KeyTokenChange, ...]:
-        """Return usable key tokens, rebuilt from the encrypted material (``sealed_key``) that the owner sent back.
+        """Make a key usable again from the encrypted material (``sealed_key``) that HandOverKey gave to its owner.
 
-        Raises FormatError or SealError if that is not the material that was given out for this key.
+        Returns the material of each key version, encrypted under the domain key. Raises FormatError or SealError if
+        ``sealed_key`` is not what HandOverKey returned for this key.
         """
 
 
@@ -188,11 +188,11 @@ class Vault(Protocol):
         """
 
     def open_import_token(self, metadata: KeyMetadata, token: bytes) -> ImportToken:
-        """Open an import token; the caller checks its expiry.
+        """Verify and decrypt an import token. The caller must check whether the token has expired.
 
         Raises:
-            RetiredKey: its domain key is retired.
-            FormatError, SealError: not an import token for this key.
+            RetiredKey: the token was encrypted under a domain key that is now retired.
+            FormatError, SealError: ``token`` is not an import token for the KMS key that ``metadata`` describes.
         """
 
     def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> PlaintextMaterial:
@@ -225,22 +225,24 @@ class Vault(Protocol):
         """
 
     def decrypt_suspension_key(self, suspended: Suspension, private_key: bytes) -> Secret:
-        """Decrypt the key that encrypts a suspended key's material, using the owner's private key.
+        """Decrypt a suspended KMS key's suspension key with the owner's private key (PKCS #8 in DER).
 
-        ``private_key`` is PKCS #8 in DER. The caller wipes the result.
+        The suspension key encrypts the key material while the KMS key is suspended. The caller must wipe the result.
 
         Raises:
-            FormatError: not a private key, or not the owner's.
-            SealError: ``suspended.lock`` cannot be decrypted.
+            FormatError: ``private_key`` is malformed, or is not the owner's.
+            SealError: the encrypted suspension key (``suspended.lock``) cannot be decrypted.
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
     def reinstate_suspended_key(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
-        """Return usable key tokens for every version of a suspended key.
+        """Decrypt a suspended key's material, and return each version encrypted under the domain key alone.
+
+        ``lock_key`` is the suspension key, which has encrypted the material since the KMS key was suspended.
 
         Raises:
-            SealError: ``lock_key`` is not what ``decrypt_key_for_reinstatement`` returned for this key.
-            RecordError: a key token was not supplied, or does not belong to this key.
+            SealError: ``lock_key`` is the wrong key.
+            RecordError: the material of a version was not supplied, or belongs to another KMS key.
         """
 
     def generate_key_pair(self, spec: DataKeyPairSpec) -> DataKeyPair:

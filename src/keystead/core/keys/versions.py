@@ -30,7 +30,7 @@ def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
     ):
         raise RotationNotDue("by this module's clock, the key is not due for rotation")
     if metadata.is_replica or metadata.pending is not None:
-        raise RotationNotDue("the key is a replica, or its rotation is already in progress")
+        raise RotationNotDue("cannot rotate a key that is a replica or is already being rotated")
 
 
 def rotate_due_key(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction:

@@ -131,7 +131,7 @@ class Attribute(msgspec.Struct, frozen=True, gc=False):
         return cls(name, value, read_attribute_index(item))
 
     def to_item(self) -> Item:
-        """Return the Attribute structure."""
+        """Return this attribute as a TTLV item: the KMIP Attribute structure with its name, index and value."""
         index = ttlv.build_integer_item(Tag.ATTRIBUTE_INDEX, self.index) if self.index else None
         return ttlv.build_structure_item(
             Tag.ATTRIBUTE, ttlv.build_text_item(Tag.ATTRIBUTE_NAME, self.name), index, self.value

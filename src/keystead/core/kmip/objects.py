@@ -137,7 +137,8 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
             )
 
     def require_destroyable(self) -> None:
-        """Raise KmipError if the object is active (section 4.21)."""
+        """Raise KmipError if the object is active, because KMIP does not allow an active object to be destroyed."""
+        # KMIP 1.4 specification, section 4.21.
         if self.state is State.ACTIVE:
             raise KmipError(Reason.PERMISSION_DENIED, "The object is active. Revoke it before you destroy it.")
 

@@ -259,7 +259,7 @@ def get_replicate_key_conditions(inputs: ConditionInputs[shapes.ReplicateKeyRequ
 
 
 def get_condition_keys_for_new_replica(inputs: ConditionInputs[shapes.CreateKeyRequest]) -> ConditionKeys:
-    """Return the condition keys of CreateKey for the replica of a key."""
+    """Return the condition keys for the kms:CreateKey permission that is needed to create a replica key."""
     return get_create_key_conditions(inputs) | {"kms:multiregionkeytype": "REPLICA"}
 
 
@@ -295,7 +295,7 @@ def get_aws_resource_grant_conditions() -> ConditionKeys:
 
 
 def get_policy_name_conditions(name: str | None = None) -> ConditionKeys:
-    """Return ``kms:PolicyName``."""
+    """Return the condition key ``kms:PolicyName``, set to ``name`` or else to the default policy name."""
     return {"kms:policyname": name or DEFAULT_POLICY_NAME}
 
 

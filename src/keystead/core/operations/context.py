@@ -160,9 +160,9 @@ class Authorizer(Protocol):
     ) -> ValidatedPolicy:
         """Validate a new key policy, and return it in its stored form.
 
-        Raises:
-            ServiceError: LimitExceededException if it is too long; MalformedPolicyDocumentException if it is invalid,
-                names a principal that does not exist, or would lock the caller out and the check is not bypassed.
+        Raises LimitExceededException if the policy is too long. Raises MalformedPolicyDocumentException if it is
+        invalid, names a principal that does not exist, or would lock the caller out. ``bypass_lockout_check`` turns off
+        the lockout check.
         """
 
 
@@ -246,7 +246,10 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
 def build_record_after_change(
     context: OperationContext, change: KeyTransaction, before: VerifiedKeyRecord | None = None
 ) -> VerifiedKeyRecord:
-    """Return the key record that results from a change to exactly one key; ``before`` is None for a new key."""
+    """Apply ``change`` to the key record ``before``, and return the resulting record.
+
+    The change must affect only one key. ``before`` is None for a new key.
+    """
     (changed,) = change.keys
     if before is None:
         record = KeyRecord(b"", {}, {})
@@ -257,12 +260,10 @@ def build_record_after_change(
 
 
 def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
-    """Return a change to an existing key, with replay protection. ``change`` is passed to ``build_next_state``.
+    """Return a change to an existing key, with replay protection.
 
-    Raises:
-        ProofReplayed: the request is a replay, because it has already changed the key.
-        ServiceError: ThrottlingException if the key has had too many recent changes. It is also raised in place of
-            ProofReplayed if the module has verified the client's signature, so that the client signs again and retries.
+    The keyword arguments are passed to ``build_next_state``. Raises the same errors as ``add_replay_protection_entry``
+    if the request is a replay, or if the key has had too many recent changes.
     """
     return build_next_state(
         context.vault, key, recent=add_replay_protection_entry(context, key.metadata.recent), **change
@@ -288,8 +289,10 @@ def add_replay_protection_entry(
 ) -> tuple[ReplayProtectionEntry, ...]:
     """Return the IDs of the requests that recently changed a key, with this request added and expired ones removed.
 
-    The key's metadata stores this list to detect replays. Raises ProofReplayed or ThrottlingException if this request
-    is already listed, and ThrottlingException if the list is full.
+    The key's metadata stores this list to detect replays. Raises ThrottlingException if the list is full.
+
+    If this request is already listed, it is rejected as a replay with ProofReplayed. But if the module has verified the
+    client's own signature, ThrottlingException is raised instead, so that the client signs again and retries.
     """
     live = tuple(recent for recent in before if recent.expires > context.now)
     claims = context.claims
@@ -308,7 +311,8 @@ def add_replay_protection_entry(
         # This may be a legitimate repeat. Clients back off after this error, so their retry has a new signing time.
         raise ServiceError(
             "ThrottlingException",
-            "An identical request that was signed in the same second has already changed the key. Sign it again.",
+            "An identical request that was signed in the same second has already changed the key. "
+            "Sign your request again and retry.",
         )
     if len(live) >= _KEY_UPDATE_LIMIT_BY_OPERATION.get(context.claims.action, DEFAULT_KEY_UPDATE_LIMIT):
         raise build_throttling_error()

@@ -81,7 +81,11 @@ class UnconfiguredKeyStoreClient:
     """The key store client of a module that has no key store service. Keys in a key store are unavailable."""
 
     def get_response(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
-        """Report every key store as disconnected and list none; raise ServiceError for any other action."""
+        """Respond as a service that has no custom key stores.
+
+        A status check reports "disconnected", and DescribeCustomKeyStores returns an empty list. Any other action
+        raises ServiceError.
+        """
         match action.task:
             case "look":
                 return KeyStoreResult(b"", b"")

@@ -111,7 +111,7 @@ def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectReq
 def identify_kmip_object_to_describe(
     request: kmip.DescribeKmipObjectRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist:
-    """Return which KMS key to load for DescribeKmipObject, given either its key ID or the object's owner and name."""
+    """Identify the KMS key for a DescribeKmipObject request, either by key ID or by the object's owner and name."""
     reference: KeyReference
     if request.key_id is not None and request.owner is None and request.name is None:
         reference = parse_key_id_reference(request.key_id, account, region)
@@ -128,7 +128,7 @@ def identify_kmip_object_to_describe(
 def select_page_of_kmip_objects(
     request: kmip.ListKmipObjectsRequest, account: AccountId, region: Region
 ) -> KmipObjectsPage:
-    """Return which page of an owner's KMIP objects to load for ListKmipObjects."""
+    """Build the query for one page of ListKmipObjects, which lists the KMIP objects of one owner."""
     after = decode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, request.marker)
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
@@ -163,7 +163,7 @@ def create_objects(
 def describe_object(
     _context: OperationContext, _request: kmip.DescribeKmipObjectRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return an object without its value."""
+    """Return a KMIP object's metadata and attributes, but not its key material or secret data."""
     (key,) = keys
     return OperationResult(_describe_stored_object(key))
 
@@ -171,7 +171,10 @@ def describe_object(
 def get_object(
     context: OperationContext, _request: kmip.KmipObjectRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return an object with its value. This counts as a use of the key, like Decrypt."""
+    """Return a KMIP object, including its key material or secret data.
+
+    Like Decrypt, this counts as a use of the KMS key that protects the object.
+    """
     (key,) = keys
     described = _describe_stored_object(key)
     value = context.vault.decrypt(
@@ -204,7 +207,10 @@ def list_objects(
 def update_object(
     context: OperationContext, request: kmip.UpdateKmipObjectRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Replace the attributes and names; raises ConflictException if they have changed since the caller read them."""
+    """Replace a KMIP object's attributes, and the names by which clients can look it up.
+
+    Raises ConflictException if they have changed since the caller read them.
+    """
     (key,) = keys
     before, names = _get_kmip_metadata(key.metadata), request.names or []
     _require_distinct_names(names)
@@ -248,7 +254,9 @@ def _choose_owner(claims: Claims, request: kmip.CreateKmipObjectsRequest) -> str
         return get_owner_name(claims.principal)
     # An administrator who chose the value would know the key that the client then uses.
     if request.owner is None or any(new.value is not None for new in request.objects):
-        raise build_validation_error("Specify Owner and omit Value when you sign this request with an access key")
+        raise build_validation_error(
+            "A request that is signed with an access key must include Owner and must not include Value"
+        )
     return get_owner_name(request.owner)
 
 

@@ -31,7 +31,7 @@ _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 def select_page_of_keys(
     request: shapes.ListKeysRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist | KeysPage:
-    """Return which page of the account's keys to load for ListKeys.
+    """Build the query for one page of ListKeys.
 
     No keys are loaded if the request asks only for keys that other accounts own.
     """
@@ -47,7 +47,7 @@ def select_page_of_keys(
 def select_page_of_aliases(
     request: shapes.ListAliasesRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist | AliasesPage:
-    """Return what to load for ListAliases: the key in the request, or else a page of the account's aliases."""
+    """Build the query for ListAliases: for one key if the request has a KeyId, else for a page of all aliases."""
     limit = get_page_size("ListAliases", request.limit)
     if request.key_id is not None:
         return KeysThatMustExist((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
@@ -60,7 +60,7 @@ def select_page_of_aliases(
 def list_keys(
     context: OperationContext, request: shapes.ListKeysRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """List ids and ARNs of a page of keys in any state. Omits deleted and shredded keys."""
+    """List the IDs and ARNs of one page of keys, omitting only keys that were deleted or shredded."""
     limit = get_page_size("ListKeys", request.limit)
     listed = [key.metadata for key in keys]
     page_items = [metadata for metadata in listed[:limit] if not is_deleted_or_shredded(metadata, context.now)]
@@ -109,7 +109,7 @@ def _build_alias_entry(metadata: KeyMetadata, alias: KeyAlias) -> shapes.AliasLi
 def select_keys_with_retirable_grants(
     request: shapes.ListRetirableGrantsRequest, _account: AccountId, region: Region
 ) -> RetirableGrantsPage:
-    """Return which page of keys to load for ListRetirableGrants: keys with grants that the principal may retire."""
+    """Build the query for one page of keys that have grants that the principal may retire (ListRetirableGrants)."""
     principal = _get_retiring_principal(request)
     get_page_size(_LIST_RETIRABLE_GRANTS, request.limit)
     start, _ = _parse_key_and_grant_from_marker(request)

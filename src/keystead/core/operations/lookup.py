@@ -225,7 +225,7 @@ def _reject_unrequested_records(lookup: KeysToLoadIfPresent, keys: tuple[Verifie
 
 def _verify_aliases(page: AliasesPage, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:
     if len(names) != len(keys):
-        raise RecordError("the number of alias names does not match the number of records")
+        raise RecordError("the front end did not send exactly one key record for each listed alias")
     _verify_page(page, keys, names)
     for name, key in zip(names, keys, strict=True):
         verify_key_is_the_requested_one(AliasReference(page.account, page.region, name), key)
@@ -252,7 +252,7 @@ def _verify_page(
 
 def _verify_retirable_grants_page(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
-        raise RecordError("the front end sent a key from another region for ListRetirableGrants")
+        raise RecordError("cannot list retirable grants: the front end sent a key that belongs to another region")
     order = [metadata.key_id for metadata in listed]
     if len(order) > page.limit + 1 or order != sorted(set(order)) or (order and order[0] < page.start):
         raise RecordError("the listed key records are not in order")

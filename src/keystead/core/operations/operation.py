@@ -344,10 +344,10 @@ def _authorize_uncached(
 def _select_keys_needing_signature(
     operation: Operation, lookup: Lookup, keys: tuple[VerifiedKeyRecord, ...]
 ) -> tuple[VerifiedKeyRecord, ...]:
-    """Return the keys for which the client's signature on the request must be checked.
+    """Return the KMS keys whose signer requirement (``keystead:SignedWith``) this request must meet.
 
-    Operations that only read a key's stored data need no signature. Neither do operations that consist of several
-    steps, because each step checks its own keys.
+    Read-only operations are exempt. So are operations that consist of several steps, because each step is checked
+    separately.
     """
     return keys if operation.effect != "reading" and isinstance(lookup, KeysThatMustExist) else ()
 
@@ -391,7 +391,7 @@ def _require_keys_visible_to_caller(
     lookup: KeysThatMustExist,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> None:
-    """Raise the not-found error for any key that the caller must see as missing.
+    """Raise a not-found error if one of the keys must be hidden from the caller.
 
     That applies to:
 

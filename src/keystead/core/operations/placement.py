@@ -8,7 +8,7 @@ from keystead.core.protocols.aws_json import extension
 def describe_where_keys_are_kept(
     context: OperationContext, _request: extension.DescribePlacementRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Report where this region's keys are kept, and who operates them (DescribePlacement).
+    """Report where this region's keys are kept, and who operates the service (DescribePlacement).
 
     The response lists the labels, such as ``place=frankfurt``, that all security modules and all operators must have.
     """

@@ -84,7 +84,7 @@ def require_rotatable(metadata: KeyMetadata) -> None:
 
 
 def require_no_kmip_object(metadata: KeyMetadata) -> None:
-    """Raise UnsupportedOperationException for the rotation of a key that protects a KMIP object."""
+    """Raise UnsupportedOperationException if the key protects a KMIP object. Such keys cannot be rotated."""
     # The object's value stays encrypted under the first key version. After a rotation, EndKeyMaterial could destroy
     # that version, and the object with it.
     if metadata.kmip is not None:
@@ -125,7 +125,7 @@ def _build_not_primary_error(metadata: KeyMetadata) -> ServiceError:
 
 
 def require_imported_origin(metadata: KeyMetadata) -> None:
-    """Raise UnsupportedOperationException unless the key has imported material."""
+    """Raise UnsupportedOperationException unless the key's origin is EXTERNAL (imported key material)."""
     if metadata.origin != EXTERNAL_ORIGIN:
         raise _build_wrong_origin_error(metadata)
 

@@ -106,11 +106,11 @@ def select_quota_by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a reque
 
 
 def spend_quota(due: float, now: float, rate: float) -> float | None:
-    """Return the new state of a quota after one more request, or None if the request exceeds the quota.
+    """Count one request against a rate limit. Return the next value of ``due``, or None if the limit is exceeded.
 
-    This is the generic cell rate algorithm (ITU-T I.371). ``due`` is the state that the previous call returned,
-    initially 0, in seconds on the same clock as ``now``. It allows bursts of one second's worth of requests, and at
-    least one request.
+    This is the generic cell rate algorithm (ITU-T I.371). ``due`` is the time at which all earlier requests will have
+    been paid off, in seconds on the same clock as ``now``; pass 0 at first. A burst may contain one second's worth of
+    requests, and at least one request.
     """
     due = max(due, now) + 1 / rate
     return None if due > now + max(1.0, 1 / rate) + _ROUNDING_TOLERANCE_SECONDS else due

@@ -59,11 +59,10 @@ def get_measurement_conditions(document: AttestationDocument) -> dict[str, str]:
 
 
 def verify_recipient(request: object, attestation: RecipientVerifier, now: int) -> AttestedRecipient | None:
-    """Verify and return the attested recipient of a request; None if it has none.
+    """Verify the attestation document in a request's Recipient parameter, and return that recipient.
 
-    Raises:
-        ServiceError: ValidationException for an invalid document, or a missing algorithm or document;
-            UnsupportedOperationException if there is no root of trust.
+    Returns None if the request has no Recipient. Raises ValidationException if the attestation document is invalid, or
+    if it or the algorithm is missing. Raises UnsupportedOperationException if no root of trust is configured.
     """
     recipient: RecipientInfo | None = getattr(request, "recipient", None)
     if recipient is None:

@@ -117,10 +117,10 @@ def is_in_account(reference: KeyReference, account: str) -> bool:
 
 
 def choose_key_id_for_error_message(reference: KeyReference, key: VerifiedKeyRecord) -> KeyReference:
-    """Return the key identifier to show in an error message.
+    """Return the key identifier to show in an error message, which is normally ``reference`` itself.
 
-    For a key that was found through a ciphertext, this is the request's KeyId if that refers to the same key. Otherwise
-    it is ``reference``.
+    If the key was identified from a ciphertext, and the request also has a KeyId for the same key, that KeyId is
+    returned instead.
     """
     alias_or_id = reference.given if isinstance(reference, KeyIdFromCiphertext) else None
     return alias_or_id if alias_or_id is not None and alias_or_id.refers_to(key) else reference
@@ -196,7 +196,7 @@ def verify_key_is_the_requested_one(reference: KeyReference, key: VerifiedKeyRec
     if not reference.refers_to(key):
         if isinstance(reference, AliasReference):
             raise AliasMoved("the requested alias does not point to the key that was loaded for it")
-        raise RecordError("the record does not belong to the requested key")
+        raise RecordError("the key record that was loaded is for a different key than the one requested")
 
 
 def build_invalid_key_id_error(text: str) -> ServiceError:

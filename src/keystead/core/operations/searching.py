@@ -28,7 +28,7 @@ _KEYS_SCANNED_PER_FILTERED_PAGE: Final = 1_000
 def select_page_of_keys_to_search(
     request: extension.SearchKeysRequest, account: AccountId, region: Region
 ) -> SearchPage:
-    """Return which keys to load for SearchKeys: the next page of keys that may contain the search words."""
+    """Build the query for the next page of keys that may match the words in a SearchKeys request."""
     limit = get_page_size(extension.SEARCH_KEYS_OPERATION, request.limit)
     after = decode_marker(extension.SEARCH_KEYS_OPERATION, request.marker)
     if after and not is_key_id(after):

@@ -40,7 +40,7 @@ def require_signature(context: OperationContext, keys: Iterable[VerifiedKeyRecor
 def require_signed_after_alias_update(
     context: OperationContext, lookup: Lookup, keys: Iterable[VerifiedKeyRecord]
 ) -> None:
-    """Raise ThrottlingException if a signed change request uses an alias that was updated after it was signed.
+    """Raise ThrottlingException if a request changes a key through an alias that is newer than the request's signature.
 
     This applies only to keys with signers. Replay protection is stored per key, so only the alias's previous key
     remembers the request. Without this check, an attacker could replay the same signed request on every key that gets
@@ -56,7 +56,7 @@ def require_signed_after_alias_update(
         if signed.signed_at <= require_alias(key, reference.alias).updated:
             raise ServiceError(
                 "ThrottlingException",
-                f"The request must be signed after {reference.alias} was pointed to this key. Sign it again. "
+                f"{reference.alias} was created or updated after this request was signed. Sign the request again. "
                 "If this error persists, check the client's clock.",
             )
 
@@ -76,8 +76,8 @@ def reject_alias_to_less_protected_key(
     if isinstance(parse_key_reference(name, context.account, context.region), AliasReference):
         raise ServiceError(
             "AccessDeniedException",
-            f"The source key accepts only requests signed with certain public keys (keystead:SignedWith), but {name} "
-            "points to a key that accepts other requests too. To re-encrypt under that key, specify it by ID or ARN.",
+            f"The destination key {name} has a weaker signature requirement (keystead:SignedWith) than the source key. "
+            "Specify the destination key by key ID or key ARN, not by alias.",
         )
 
 

@@ -67,7 +67,7 @@ def _define_crypto_operation(
 ) -> Operation:
     """Define a cryptographic operation for the table of operations.
 
-    The argument ``needs`` specifies which versions of the key's encrypted material to load.
+    ``versions_to_load`` selects the key versions whose encrypted material the operation needs.
     """
     return Operation(
         name=name,

@@ -137,7 +137,7 @@ def finish_step_waiting_for_replicas(vault: Vault, key: VerifiedKeyRecord, now: 
     - The key is in the state PendingReplicaDeletion, and its last replica has been deleted. The key gets a deletion
       date.
     - Every region has received the material for a rotation. That material becomes the newest key version.
-    - The primary key was deleted before it learned that it has a replica. That replica becomes the primary.
+    - A new replica was reported after the primary key had been deleted. That replica becomes the primary.
     """
     metadata = key.metadata
     if not _has_postponed_change(metadata):
@@ -156,10 +156,10 @@ def finish_step_waiting_for_replicas(vault: Vault, key: VerifiedKeyRecord, now: 
 def stop_awaiting_primary(
     vault: Vault, key: VerifiedKeyRecord, is_excluded: Callable[[Region], bool]
 ) -> KeyTransaction | None:
-    """Return the change after which a deleted replica no longer waits for its primary to acknowledge the deletion.
+    """Return a change that stops a deleted replica from waiting for its primary to acknowledge the deletion.
 
-    This applies when the module's configuration no longer lists a trusted domain for the primary's region, so that no
-    acknowledgement can arrive. In any other case, the result is None.
+    This is needed if the module's configuration no longer lists a trusted domain for the primary's region, because no
+    acknowledgement can then arrive. In any other case, the result is None.
     """
     related, primary_region = key.metadata.multi_region, shared.get_primary_to_notify_of_deletion(key.metadata)
     if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
@@ -238,9 +238,10 @@ def _promote_first_replica(here: Region, related: MultiRegionState) -> MultiRegi
 def _apply_acknowledgement(
     metadata: KeyMetadata, related: MultiRegionState, message: MessageContents
 ) -> MultiRegionState:
-    """Return the key's multi-Region state, updated from a message that brings no newer properties from the primary.
+    """Update a key's multi-Region state from a replication message, and return the new state.
 
-    Such a message can acknowledge an update, announce a new replica, or report a deleted key or missing key material.
+    This handles messages that acknowledge an update, announce a new replica, or report a deleted key or missing key
+    material. It does not copy newer properties from the primary.
     """
     sender, edition = message.sender.region, message.shared.edition
     updated = related
@@ -278,11 +279,11 @@ def _apply_acknowledgement(
 
 
 def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bool:
-    """Whether a deleted replica knows a newer revision of the replicated properties than its primary key does.
+    """Whether a deleted replica has a newer revision of the replicated properties than its primary key.
 
-    The result is also True if both have the same revision number, but the replica is not listed in that revision.
-    Either situation can arise if the primary was restored from an older backup, or if the replica lost the primary's
-    acknowledgement.
+    The result is also True if the revision numbers are equal, but the replica's region is missing from that revision's
+    lists of regions. Either can happen if the primary was restored from an older backup, or if the replica lost the
+    primary's acknowledgement.
     """
     edition, sender = message.shared.edition, message.sender.region
     is_listed = sender in {*related.replicas, *related.offered, *message.shared.former}
@@ -290,7 +291,7 @@ def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bo
 
 
 def _is_replica_missing_new_material(metadata: KeyMetadata, message: MessageContents) -> bool:
-    """Whether the message tells a primary key that a replica still lacks the material for the next rotation."""
+    """Whether the local key is the primary, and the sending replica lacks the material for the next rotation."""
     return not (metadata.is_replica or metadata.pending is None or message.shared.pending or message.ended)
 
 
@@ -299,7 +300,7 @@ def _remove_region_of_deleted_key(
 ) -> MultiRegionState:
     """Return the local key's multi-Region state after another region has reported the deletion of its copy.
 
-    If the deleted key was about to become the primary but had not acknowledged that yet, the local key stays the
+    If the primary region was being moved to that region, and the move was not yet acknowledged, the local key stays the
     primary.
     """
     ended = message.sender.region
@@ -341,9 +342,9 @@ def _update_replica_from_primary(
 ) -> KeyTransaction | None:
     """Return the change that copies the primary key's properties to a replica, or None if nothing changes.
 
-    The message may come from a key that was deleted or is no longer the primary. The replica then takes from the
-    message only which region is the new primary. It also stores a lower revision number than the message has, so that
-    the new primary will send the other properties together with the key material.
+    The message may come from a key that was deleted or is no longer the primary. In that case, the replica learns only
+    which region is the new primary. The replica's revision number is kept below the message's, so that the new primary
+    sees the replica as outdated, and sends the other properties together with the key material.
     """
     metadata, remote, sender = key.metadata, message.shared, message.sender.region
     is_known = metadata.region in (remote.former if metadata.shredded else remote.regions)

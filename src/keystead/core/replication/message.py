@@ -95,7 +95,10 @@ MESSAGE_CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(Replicat
 
 
 def compute_request_digest(body: bytes, principal: str) -> bytes:
-    """Hash a request's body digest and principal, to bind a replication message to that request."""
+    """Return a hash that binds a replication message to one request.
+
+    ``body`` is the digest of the request's body, and ``principal`` is the caller.
+    """
     return hash_with_label(DomainSeparationLabel.REPLICATION_MESSAGE, body, principal.encode())
 
 
@@ -140,8 +143,7 @@ def verify_message(
     # Stops one partner from speaking for another region, and a relay from redirecting a message to this one.
     if contents.sender.domain != partner.domain or contents.addressee != here:
         raise WrongDomain(
-            "the replication message is not from the domain that is trusted for the sending region, "
-            "or is addressed to another region or domain"
+            "the replication message comes from an untrusted domain, or is addressed to another region or domain"
         )
     author = partner.find_member(ModuleId(contents.author))
     # Stops a module that was removed from the partner's domain from signing messages.
@@ -237,14 +239,15 @@ class ReplicationMessenger(Protocol):
     """Writes and verifies replication messages as a member of the domain."""
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
-        """Return a message for the region ``to`` with the properties that this key shares with its replicas.
+        """Return a replication message with the properties that this key shares with its replicas.
 
-        The message also carries the key material if a replica in that region needs it.
+        ``to`` is the destination region. The message also carries the key material if a replica there needs it.
 
         Raises:
             NotPinned: the module's configuration lists no trusted domain for that region.
             RecordError: the record is incomplete.
-            ServiceError: UnsupportedOperationException for a new replica in a region with weaker module requirements.
+            ServiceError: UnsupportedOperationException if the message would create a replica in a region that does not
+                meet this domain's requirements for security modules.
         """
 
     def read_contents(self, message: bytes, region: Region) -> MessageContents:

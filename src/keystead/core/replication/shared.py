@@ -50,8 +50,8 @@ class MultiRegionSharedProperties(msgspec.Struct, frozen=True, array_like=True, 
 def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties | None:
     """Return this region's copy of the properties that all replicas of a key share; None for a single-Region key.
 
-    A replica lists the version for the next rotation only if it has that version's material. This keeps the primary
-    from encrypting with the new material too early.
+    For a replica, the result includes the pending key version only if the replica has that version's material. This
+    keeps the primary from encrypting with the new material too early.
     """
     related = metadata.multi_region
     if related is None:
@@ -75,14 +75,14 @@ def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties 
 
 
 def record_regions_to_notify(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
-    """Return the new metadata (``after``), extended by the regions that must receive and acknowledge this change.
+    """Record in a key's new metadata (``after``) which regions must be notified of the change, and return it.
 
     Every change of a key passes through this function, so operations need not know which properties are replicated.
 
     - If the primary changes a replicated property, the revision number is incremented and all regions are notified. The
       same holds for a key that was the primary until this change.
-    - A replica notifies only its primary, and only if the replica is deleted or its material for the next rotation is
-      removed.
+    - A replica notifies only its primary, and only if the replica is deleted or loses the key material that was
+      pending rotation.
     """
     related = after.multi_region
     if related is None or before.multi_region is None:
@@ -112,9 +112,9 @@ def is_pending_material_missing(metadata: KeyMetadata) -> bool:
 
 
 def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
-    """Return the primary's region if it has not yet acknowledged this replica's deletion; otherwise None.
+    """Return the primary key's region if the primary has yet to acknowledge this replica's deletion, else None.
 
-    Until it does, the primary may still send the key's material to this region.
+    Until the deletion is acknowledged, the primary may still send the key's material to this region.
     """
     related = metadata.multi_region
     if related is None or not metadata.shredded or not metadata.is_replica:
@@ -139,7 +139,10 @@ def are_key_versions_identical(ours: Versions, theirs: Versions) -> bool:
 
 
 def lacks_pending_material(metadata: KeyMetadata) -> bool:
-    """Whether pending material must still be imported in this region; false for a deleted or shredded key."""
+    """Whether the material for the key's next rotation has yet to be imported in this region.
+
+    Always False for a deleted or shredded key.
+    """
     return metadata.pending is not None and not metadata.pending.has_material and not metadata.shredded
 
 

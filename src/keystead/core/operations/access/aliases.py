@@ -23,7 +23,7 @@ MAX_ALIASES_PER_KEY: Final = 50
 
 
 def identify_target_of_new_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
-    """Return which key to load for CreateAlias: the target key. Rejects invalid and reserved alias names."""
+    """Identify the target key of a CreateAlias request. Rejects invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
     return identify_target_key_of_alias(request, account, region)
 
@@ -36,7 +36,7 @@ def require_not_reserved(name: str) -> None:
 
 
 def identify_target_key_of_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
-    """Return which key to load as the target of a new alias. Rejects invalid alias names.
+    """Identify the key that a new alias will point to. Rejects invalid alias names.
 
     Reserved names (``alias/aws/...``) are allowed here, because services create their default keys under such names.
     """
@@ -49,14 +49,14 @@ def identify_target_key_of_alias(request: CreateAliasRequest, account: AccountId
 def identify_old_and_new_alias_targets(
     request: UpdateAliasRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist:
-    """Return which keys to load for UpdateAlias: the current and the new target. Rejects reserved alias names."""
+    """Identify the current and the new target key of an UpdateAlias request. Rejects reserved alias names."""
     # Reserved aliases are protected as in CreateAlias. Repointing alias/aws/s3 would send new objects to another key,
     # and exempt that key from permissions boundaries.
     if request.alias_name.startswith(RESERVED_ALIAS_PREFIX):
         raise ServiceError(
             "ValidationException",
             f"{request.alias_name} is reserved and cannot be pointed to another key. To encrypt new objects under "
-            "another key, make it the bucket's default key with PutBucketEncryption.",
+            "another key, change the bucket's default key with PutBucketEncryption.",
         )
     current = KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none")
     return KeysThatMustExist(
@@ -119,8 +119,8 @@ def delete_alias(
 
 
 def build_alias(context: OperationContext, name: AliasName) -> KeyAlias:
-    """Build the alias record that this request stores."""
-    # `require_signed_after_alias_update` rejects requests signed before `updated`. Use the client's signing time if
+    """Build the record for an alias that is being created or updated."""
+    # `reject_signature_older_than_alias` rejects requests signed before `updated`. Use the client's signing time if
     # it is later than now: otherwise, with a client clock that is ahead, requests signed before this one would look
     # newer than the alias.
     signed = context.claims.signed

@@ -15,10 +15,10 @@ _OperationAndGrantee: TypeAlias = tuple[str, str]
 
 
 def normalize_grant_principal(principal: str) -> str:
-    """Return a grant's principal as policies match it: the account id for an account, otherwise unchanged.
+    """Return the account ID if a grant's principal is a whole account, and otherwise the principal unchanged.
 
-    Raises:
-        ServiceError: MalformedPolicyDocumentException if the string is not a principal, or is ``*``.
+    Policy evaluation compares principals in this form. Raises MalformedPolicyDocumentException if the string is ``*``
+    or is not a principal.
     """
     principal_set = parse_grant_principal(principal)
     (name,) = principal_set.names | principal_set.accounts

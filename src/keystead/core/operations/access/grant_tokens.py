@@ -65,9 +65,9 @@ def derive_grant_id(account: AccountId, key_id: KeyId, request_id: bytes) -> str
 
 
 def derive_grant_token_id(proof: bytes) -> str:
-    """Derive the value that distinguishes the grant tokens of repeated CreateGrant requests for one grant.
+    """Derive a grant token's ID from the unique ID of the authenticated CreateGrant request.
 
-    ``proof`` is the unique ID of the authenticated request.
+    A repeated request for the same grant therefore gets a different grant token.
     """
     return hash_with_label(DomainSeparationLabel.GRANT_TOKEN, proof).hex()
 

@@ -150,8 +150,8 @@ def revoke_grant(
 ) -> OperationResult:
     """Delete a grant, if the key policy allows the caller to do so.
 
-    This operation is exempt from the rate limit for decoding grants, so that an exhausted limit cannot block a
-    revocation.
+    Reading the key's grants normally counts against the account's CPU rate limit. Here it does not, so that a throttled
+    account can still revoke a grant.
     """
     (key,) = keys
     grants = decode_grants(key.get_attachment(GRANTS_ATTACHMENT))

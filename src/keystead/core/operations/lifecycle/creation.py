@@ -76,10 +76,10 @@ def check_key_store_parameters(
 def create_backing_key(
     context: OperationContext, request: shapes.CreateKeyRequest, metadata: KeyMetadata
 ) -> BackingKey | None:
-    """Create or bind the key in a custom key store that backs the new KMS key; None for other origins.
+    """Create the new KMS key's backing key in its custom key store, or bind an existing external key to it.
 
-    Raises the errors of ``CustomKeyStoreClient.get_response``, and FormatError if the returned key is in a different
-    key store.
+    Returns the backing key, or None if the request specifies no custom key store. Raises the errors of
+    ``CustomKeyStoreClient.get_response``, and FormatError if the returned key is in a different key store.
     """
     if request.custom_key_store_id is None:
         return None
@@ -102,13 +102,16 @@ def create_backing_key(
 
 
 def _assign_key_to_built_in_key_store(context: OperationContext, metadata: KeyMetadata) -> BackingKey:
-    """Return the backing key for a key in the domain's own hardware security modules; raises ServiceError."""
+    """Return a ``BackingKey`` that places a new KMS key in the built-in key store (Keystead's own HSMs).
+
+    Raises ServiceError if that key store is not available, or does not support the key's origin.
+    """
     if metadata.origin == _EXTERNAL_KEY_STORE_ORIGIN:
         raise ServiceError("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store.")
     if not all(member.hsm_rsa_modulus for member in context.domain.members):
         raise ServiceError(
             "CustomKeyStoreNotFoundException",
-            "This key store is available only if every security module keeps its domain keys in an HSM.",
+            "The built-in key store is not available, because not all of this service's security modules use an HSM.",
         )
     return BackingKey(store=BUILT_IN_KEY_STORE_ID, key=metadata.key_id)
 
@@ -192,7 +195,7 @@ def derive_key_id(account: AccountId, region: Region, proof: Claims, *, multi_re
 def _validate_key_parameters(
     request: shapes.CreateKeyRequest,
 ) -> tuple[shapes.KeySpec, shapes.KeyUsageType, shapes.OriginType]:
-    """Return key spec, usage and origin; ServiceError for an unsupported combination."""
+    """Validate and return the key spec, key usage and origin. Raises ServiceError for an unsupported combination."""
     spec = request.key_spec or request.customer_master_key_spec or SYMMETRIC_DEFAULT
     if request.key_spec and request.customer_master_key_spec and request.key_spec != request.customer_master_key_spec:
         raise ServiceError(

@@ -196,7 +196,11 @@ def _choose_import_target(
 
 
 def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None, material: bytes) -> int:
-    """Return the version number for new material: 1 for a key's first, otherwise 0 (pending until rotation)."""
+    """Return the version number for newly imported key material.
+
+    A key's first material becomes version 1. Later material gets the number 0, which marks it as pending until the key
+    is rotated.
+    """
     if before is not None:
         raise _build_incorrect_material_error(f"The key material was already imported into {metadata.arn}.")
     if metadata.pending is not None:

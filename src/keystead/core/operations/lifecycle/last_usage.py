@@ -98,9 +98,9 @@ def _update_last_use_of_key_versions(
 
 
 def _can_store_last_use_per_version(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether the data formats that may currently be written can store last-use times of older key versions.
+    """Whether the format level is high enough to store when each older key version was last used.
 
-    If they cannot, the time is not recorded, but the request must still succeed.
+    If it is too low, as during an upgrade, the time is not recorded, but the request must still succeed.
     """
     if get_required_format_level(metadata) >= _MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS:
         return True

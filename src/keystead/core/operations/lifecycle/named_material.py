@@ -56,10 +56,10 @@ def encrypt_with_chosen_key_version(
     request: extension.DesignatedEncryptRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Encrypt with the key version that the request specifies by name, creating that version first if necessary.
+    """Encrypt with the key version in the request's KeyMaterialId, creating that version first if necessary.
 
-    ``encrypt`` and ``rotate`` are the entries for Encrypt and RotateKeyOnDemand in the table of operations. The caller
-    needs permission for Encrypt, and also for RotateKeyOnDemand if a version is created.
+    ``encrypt`` and ``rotate`` are the operations Encrypt and RotateKeyOnDemand. The caller needs permission for
+    Encrypt, and also for RotateKeyOnDemand if a version is created.
     """
     kms_request = EncryptRequest(
         key_id=expand_key_name(str(request.key_id)),
@@ -147,11 +147,11 @@ def create_with_alias(
 ) -> KeyTransaction:
     """Return the change that creates a key together with an alias.
 
-    ``material`` is a caller-chosen name for the key's first version. A reserved alias name (``alias/aws/...``) is
-    allowed only if a service makes the request on a customer's behalf.
+    A reserved alias name (``alias/aws/...``) is allowed only if a service makes the request on a customer's behalf.
+    ``version_name`` is the caller's name for the key's first version.
 
-    ReKey passes two more arguments. ``successor_of`` is the old key: the new key will require request signatures from
-    the same public keys. ``inherited`` holds the old key's policy, which replaces the new key's own.
+    If the new key replaces an old one, as in ReKey, it takes over the old key's access rules. It gets the policy in
+    ``inherited``, and requires request signatures from the same public keys as ``successor_of``, the old key.
     """
     if not context.claims.is_made_via_service:
         require_not_reserved(alias)
@@ -179,7 +179,7 @@ def create_with_alias(
 def identify_encryption_key(
     request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist:
-    """Return which key to load for Keystead.Encrypt.
+    """Identify the key that a Keystead.Encrypt request uses.
 
     Raises ValidationException if the request has no key ID and the caller has no default key.
     """
@@ -193,7 +193,7 @@ def identify_encryption_key(
 def identify_existing_key_by_alias(
     request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
 ) -> KeyToLoadIfPresent:
-    """Return which key to load for Keystead.CreateKey: the one whose alias is the requested name. It may not exist."""
+    """Identify the key, if any, that already has the alias that a Keystead.CreateKey request asks for."""
     return KeyToLoadIfPresent(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
 
 
@@ -210,7 +210,7 @@ def _build_create_response(metadata: KeyMetadata) -> extension.CreateNamedKeyRes
 def add_named_key_version(
     context: OperationContext, request: NewMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Add a key version with the name in the request."""
+    """Add a version to a key, and label the version with the request's KeyMaterialId."""
     (key,) = keys
     if key.metadata.origin == EXTERNAL_ORIGIN or key.metadata.multi_region is not None:
         raise ServiceError(
@@ -221,10 +221,10 @@ def add_named_key_version(
 
 
 def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
-    """Return True if the request asks for the newest key version, and False if a new one must be created.
+    """Return True if the request is for the key's newest version, and False if it asks to create a new version.
 
-    Raises KeyMaterialSupersededException if it asks for an older version, or if its CurrentKeyMaterialId is not the
-    newest. Also raises NotFoundException and ValidationException.
+    Raises KeyMaterialSupersededException if the request is for an older version, or if its CurrentKeyMaterialId is not
+    the newest. Also raises NotFoundException and ValidationException.
     """
     requested, newest = request.key_material_id, metadata.newest_version
     if requested is None or requested in get_name_and_id_of_material(newest):
@@ -235,7 +235,7 @@ def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedE
         raise ServiceError(
             "NotFoundException",
             f"{metadata.arn} has no key material {requested}. "
-            "To create it, repeat the request with CurrentKeyMaterialId set to the ID of the key's current material.",
+            "To create new key material with that name, also specify the key's CurrentKeyMaterialId.",
         )
     _reject_reserved_name(requested)
     if request.current_key_material_id not in get_name_and_id_of_material(newest):
@@ -250,7 +250,7 @@ def _reject_reserved_name(name: str | None) -> None:
 
 
 def get_name_and_id_of_material(version: KeyVersion) -> tuple[str, ...]:
-    """Return the name that a caller gave a version's material, if any, followed by the material's id."""
+    """Return a key version's name, if it has one, followed by its key material ID."""
     identifier = version.material_id.hex()
     return (version.description, identifier) if version.description else (identifier,)
 

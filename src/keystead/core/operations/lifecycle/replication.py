@@ -78,7 +78,7 @@ def start_replicate_key(
 def identify_replica_to_replace(
     request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
 ) -> KeyToLoadIfPresent:
-    """Return which key to load in the new replica's region: an earlier replica of the key, which may not exist."""
+    """Identify the earlier replica, if there is one, in the region where ReplicateKey creates a new replica."""
     return KeyToLoadIfPresent(_parse_related_key(request.key_id, account, region))
 
 
@@ -90,8 +90,9 @@ def make_replica(
 ) -> OperationResult:
     """Create a replica with the ID and material of its primary, and its own policy, tags and description.
 
-    The replica's state is Creating until the primary has added it to its list of replicas. It may replace a shredded
-    replica, but no other key. ``create`` is used only to check that the caller has permission for CreateKey.
+    The replica's state is Creating until the primary has added it to its list of replicas. If a key with that ID
+    already exists in this region, it must be a shredded replica, which is then replaced. ``create`` is the CreateKey
+    operation, which is run only to check the caller's permissions.
     """
     primary = context.replication.read_contents(context.replication_message, context.region).shared
     # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
@@ -105,7 +106,7 @@ def make_replica(
 def _build_create_key_request(
     request: shapes.ReplicateKeyRequest, primary: MultiRegionSharedProperties
 ) -> shapes.CreateKeyRequest:
-    """Return a CreateKey request for a key like the replica, to authorize its creation."""
+    """Return the CreateKey request against which the caller's permission to create the replica is checked."""
     return shapes.CreateKeyRequest(
         key_spec=primary.spec,
         key_usage=primary.usage,
@@ -119,20 +120,20 @@ def _build_create_key_request(
 def identify_replica_to_promote(
     request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region
 ) -> KeysThatMustExist:
-    """Return which key to load for UpdatePrimaryRegion in the new primary region: that region's copy of the key."""
+    """Identify the replica that an UpdatePrimaryRegion request will make the primary key."""
     return KeysThatMustExist((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
 
 
 def update_primary_region(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Turn this primary key into a replica, once the new primary has agreed and is up to date.
+    """Turn the local primary key into a replica, once the new primary has agreed and is up to date.
 
-    Until the other region learns of this change, neither key is the primary.
+    Until the new primary's region learns of this change, neither key is the primary.
 
-    If this key was restored from a backup, the other key may have newer state, which this key then receives. If the
-    backup predates the other key's promotion, both keys are primaries. This key then becomes a replica, unless it has
-    key versions that the other lacks.
+    If the local key was restored from a backup, the new primary may have newer state, which the local key then
+    receives. Both keys may even be primaries already. The local key still becomes a replica, unless it has key versions
+    that the new primary lacks.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.primary_region)
@@ -167,13 +168,12 @@ def update_primary_region(
 def accept_promotion_to_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Agree to make this key the multi-Region primary, and return the reply to the current primary's region.
+    """Agree to make the local key the multi-Region primary, and return the reply to the current primary's region.
 
-    The reply contains this key's copy of the properties that all replicas share.
+    The reply contains the local copy of the properties that all replicas share.
 
-    This key may already be the primary, if the other key was restored from an old backup and wrongly acts as the
-    primary too. This key then gives its shared properties a higher revision number than either key had, and sends the
-    properties to every region.
+    The local key may be the primary already, if the requesting region was restored from an old backup. In that case,
+    the shared properties get a higher revision number than either region had, and are sent to every region.
     """
     (key,) = keys
     sender, related = Region(context.claims.region), key.metadata.multi_region
@@ -266,8 +266,8 @@ def _replace_shredded_replica(
     Only two things carry over from the old record:
 
     - The list of recent request IDs, which still prevents replay.
-    - For each key version, the ID of the first domain key that encrypted it. If the new replica is ever shredded, the
-      old replica's copies of the material must become unreadable too, and this ID tells which domain keys to destroy.
+    - For each key version, the ID of the first domain key that encrypted it. If the new replica is ever shredded, all
+      domain keys from that one onward must be destroyed, so that the old replica's material becomes unreadable too.
     """
     first_domain_keys = {version.material_id: version.domain_key for version in former.metadata.all_versions}
 
@@ -297,7 +297,10 @@ def _replace_shredded_replica(
 def _build_message_result(
     context: OperationContext, key: VerifiedKeyRecord, region: Region, *, makes_replica: bool = False
 ) -> OperationResult:
-    """Return a result with a message for ``region``; raises UnsupportedOperationException for an unknown region."""
+    """Return an operation result that carries a replication message about ``key`` to ``region``.
+
+    Raises UnsupportedOperationException if the region is unknown.
+    """
     claims = context.claims
     about = AuthorizedRequest(compute_request_digest(claims.body, claims.principal), claims.expires, makes_replica)
     try:
@@ -326,7 +329,7 @@ def _verify_received_message(context: OperationContext, key_id: str, region: Reg
 
 
 def _parse_related_key(key_id: str, account: AccountId, region: Region) -> KeyIdReference:
-    """Return a reference to the key with this id in ``region``, ignoring the region in an ARN."""
+    """Parse a key ID or key ARN, and return a reference to the key with the same ID in ``region``."""
     arn = parse_arn(key_id)
     return parse_key_id_reference(
         key_id if arn is None else arn.resource.removeprefix(KEY_RESOURCE_PREFIX), account, region

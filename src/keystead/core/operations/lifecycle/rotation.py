@@ -108,7 +108,11 @@ def _promote_imported_material(context: OperationContext, key: VerifiedKeyRecord
 def list_key_rotations(
     context: OperationContext, request: shapes.ListKeyRotationsRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """List the rotations, oldest first, or all key materials."""
+    """List a key's rotations, oldest first.
+
+    If IncludeKeyMaterial is ALL_KEY_MATERIAL, the list also has the key's first material and any imported material that
+    is pending rotation.
+    """
     (key,) = keys
     preconditions.require_rotatable(key.metadata)
     include_all = request.include_key_material == "ALL_KEY_MATERIAL"

@@ -68,7 +68,7 @@ def put_shredding_rule(
     if not (rule.age or rule.unused):
         raise build_validation_error("Specify AgeInDays, UnusedInDays or both")
     if rule.age and key.metadata.created + rule.age * DAY_MS < context.now + MIN_SHREDDING_NOTICE_MS:
-        raise build_validation_error("The rule would shred the key in less than 7 days")
+        raise build_validation_error("AgeInDays is too low: the key would be shredded in less than 7 days")
     due = get_destruction_date(replace(key.metadata, rule=rule, deletion=0))
     response = extension.PutShreddingRuleResponse(key_id=key.metadata.arn, due_date=to_api_timestamp(due))
     return OperationResult(response, KeyTransaction((build_key_change(context, key, rule=rule),)))
@@ -120,9 +120,9 @@ def describe_shredding(
 
 
 def _require_no_replicas(metadata: KeyMetadata) -> None:
-    """Raise KMSInvalidStateException for a primary key that has replicas, which must be shredded first."""
+    """Raise KMSInvalidStateException if a primary key has replicas. The replicas must be shredded first."""
     if metadata.replicas:
-        raise ServiceError("KMSInvalidStateException", f"{metadata.arn} has replica keys.")
+        raise ServiceError("KMSInvalidStateException", f"{metadata.arn} has replica keys. Shred the replicas first.")
 
 
 def _describe_scheduled_shredding(metadata: KeyMetadata) -> dict[str, Any]:
@@ -166,7 +166,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension
 
 
 def describe_domain_key_holder(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
-    """Return the response entry for one public key of a security module to which a domain key has been encrypted."""
+    """Describe a sealing key, the key pair with which a security module receives domain keys, for an API response."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),
         sealing_key=holder.sealing.hex(),

@@ -93,7 +93,10 @@ def schedule_key_deletion(
 def cancel_key_deletion(
     context: OperationContext, _request: shapes.CancelKeyDeletionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Cancel the deletion. The key is disabled afterwards. A KMIP object's names are reserved for it again."""
+    """Cancel a key's scheduled deletion, and leave the key disabled.
+
+    If the key protects a KMIP object, the object gets back its names, which were freed when the deletion was scheduled.
+    """
     (key,) = keys
     change = build_key_change(context, key, state="Disabled", deletion=0, deletion_window=0)
     entries = build_index_changes(key.metadata, replace(key.metadata, state="Disabled"))

@@ -34,8 +34,8 @@ def suspend_key(
 ) -> OperationResult:
     """Encrypt the key's material to the owner's public key, so that nobody can use it without the private key.
 
-    Repeating the request with the same public key succeeds. If it failed instead, a client that lost the first response
-    could conclude that the key is not suspended, and discard the private key.
+    Repeating the request with the same public key succeeds. An error would be dangerous: a client that missed the first
+    response could conclude that the key is not suspended, and discard the private key.
     """
     (key,) = keys
     if key.metadata.suspended is not None and key.metadata.suspended.holder == sha256(request.public_key):
@@ -75,9 +75,9 @@ def _build_suspend_response(
 def hand_over_key(
     context: OperationContext, _request: extension.HandOverKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Suspend the key, and return its material to the owner, encrypted under keys that the service keeps.
+    """Suspend a key by giving its encrypted material to its owner. Keystead retains the secrets that decrypt it.
 
-    Until the owner confirms receipt with ConfirmHandover, a retry returns the same encrypted material (sealed key).
+    Until the owner confirms receipt with ConfirmHandover, a retry returns the same encrypted material.
     """
     (key,) = keys
     suspended = key.metadata.suspended
@@ -139,7 +139,11 @@ def confirm_owner_has_key_material(
 def reinstate_key(
     context: OperationContext, request: extension.ReinstateKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Restore the material with the owner's secret. The key returns to its earlier state, enabled or disabled."""
+    """Make a suspended key usable again, in its earlier state (enabled or disabled).
+
+    The request must contain the owner's private key, the decrypted suspension key, or the encrypted material that
+    HandOverKey returned.
+    """
     (key,) = keys
     if key.metadata.suspended is None:
         raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not suspended.")
@@ -151,7 +155,7 @@ def reinstate_key(
                 tokens = context.vault.reinstate_suspended_key(key, lock_key)
             except SealError:
                 raise build_validation_error(
-                    "LockKey is incorrect. To get it, decrypt the Lock field of the DescribeSuspension response "
+                    "LockKey is incorrect. It must be the Lock field of the DescribeSuspension response, decrypted "
                     "with your private key"
                 ) from None
     change = build_key_change(
@@ -177,9 +181,10 @@ def _restore_material_returned_by_owner(
 def _get_suspension_key(
     context: OperationContext, suspended: Suspension, request: extension.ReinstateKeyRequest
 ) -> Secret:
-    """Return the key that encrypts the suspended material.
+    """Return the suspension key, which encrypts the material of a suspended KMS key.
 
-    The request contains either that key or the owner's private key, which decrypts it.
+    The request contains either the suspension key itself (LockKey), or the owner's private key with which to decrypt
+    the stored copy.
     """
     if request.lock_key is not None and request.private_key is None:
         return Secret.from_buffer(bytearray(request.lock_key))
@@ -197,8 +202,8 @@ def describe_suspension(
 ) -> OperationResult:
     """Report the progress of SuspendKey or HandOverKey, and return the data that ReinstateKey needs.
 
-    A suspended key can be made usable again only with a secret that the customer holds. The suspension is reported as
-    pending as long as an old copy of the key material, such as one in a backup, is readable without that secret.
+    A suspended key can be made usable again only with a secret that the customer holds. Old copies of the key
+    material, for example in backups, may still be readable without that secret. While they are, the status is pending.
     """
     (key,) = keys
     progress, suspended = compute_suspension_progress(key.metadata, context.domain), key.metadata.suspended

@@ -260,7 +260,7 @@ class _BatchRunner:
 
 
 def _get_key_selector(item: Any) -> Hashable:  # noqa: ANN401, an item of any batch
-    """Return a hashable value that is equal for the items of a batch that need the same keys."""
+    """Return a hashable value for grouping batch items. Items with equal values need the same KMS keys."""
     named, ciphertext = getattr(item, "key_id", None), getattr(item, "ciphertext_blob", None)
     return named if ciphertext is None else (named, ciphertext[:HEADER_BYTES], is_too_short(ciphertext))
 
@@ -307,7 +307,7 @@ def _build_batch_response(batch: Any, items: Iterable[Any], results: Iterable[_I
 
 
 def _group_audit_data_by_keys(results: Iterable[_ItemResult]) -> tuple[AuditDataForBatchItems, ...]:
-    """Return the audit information, with one entry for each group of items that used the same keys."""
+    """Group batch items by the KMS keys that they used, and return each group's data for the audit trail."""
     by_keys: defaultdict[tuple[VerifiedKeyRecord, ...], list[_ItemResult]] = defaultdict(list)
     latest: tuple[VerifiedKeyRecord, ...] | None = None
     same: list[_ItemResult] = []

@@ -33,7 +33,7 @@ class PermissionCheckOnSourceKey(Shape, frozen=True, kw_only=True):
 def identify_source_key_to_authorize(
     request: PermissionCheckOnSourceKey, account: AccountId, region: Region
 ) -> KeysThatMustExist:
-    """Return which key to load for ReKey's first permission check: the key under which the ciphertext was encrypted."""
+    """Identify the key that encrypted the ciphertext. ReKey checks the caller's permissions on this key first."""
     return KeysThatMustExist((_identify_source_key(request, request.key_id, account, region),))
 
 
@@ -58,7 +58,7 @@ def get_condition_keys_for_source_key(
 def identify_keys_needed_by_rekey(
     request: extension.ReKeyRequest, account: AccountId, region: Region
 ) -> KeysToLoadIfPresent:
-    """Return which keys to load for ReKey: the source key, and the destination key if it exists."""
+    """Identify the source key of a ReKey request, and its destination key, which may not exist yet."""
     old = _identify_source_key(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
     return KeysToLoadIfPresent(
@@ -156,11 +156,10 @@ def _build_request_to_create_new_key(old: KeyMetadata, tags: list[shapes.Tag] | 
 def _is_new_key_as_strict_as_old(old: KeyMetadata, new: KeyMetadata | None) -> bool:
     """Whether everyone who can decrypt with the new key can already decrypt with the old key.
 
-    ``new`` is None if the new key has yet to be created. The comparison ignores policy statements that apply to only
-    one specific key ARN.
+    ``new`` is None if the new key has yet to be created. Policy statements that apply to only one key ARN are ignored.
 
-    Another existing key qualifies only if ReKey created it from the old key. Identical settings are not enough: an
-    attacker could create a key with identical settings in advance, and keep access to it through an alias or a grant.
+    The result is False for any other existing key that ReKey did not create from the old key, even if its settings are
+    identical. An attacker could have created such a key in advance, and kept access through an alias or a grant.
     """
     if new is not None and old.arn == new.arn:
         return True

@@ -27,7 +27,11 @@ class SecretResponseFields(msgspec.Struct, frozen=True, gc=False):
 
 
 def deliver_secret(context: OperationContext, plaintext: bytearray) -> SecretResponseFields:
-    """Return the plaintext for the caller or, if there is an attested recipient, encrypt it to them and wipe it."""
+    """Return the response fields that carry a secret, normally as plaintext.
+
+    If the request has an attested recipient, the secret is encrypted for that recipient instead, and ``plaintext`` is
+    wiped.
+    """
     if context.recipient is None:
         return SecretResponseFields(plaintext, None)
     try:
