@@ -21,6 +21,7 @@ CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS: Final = 250
 _MAX_CPU_OVERUSE_PER_ACCOUNT_MS: Final = (
     CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
 )
+"""The furthest that an account can get ahead of its sustained rate: a full burst plus one maximal evaluation."""
 
 
 class PolicyEvaluationBudget:
@@ -38,11 +39,10 @@ class PolicyEvaluationBudget:
         return min(self._limit - self.left, self._limit)
 
     def spend(self, steps: int) -> None:
-        """Charge ``steps`` to the budget; call this before doing the work.
+        """Charge ``steps`` to the budget. Call this before doing the work.
 
-        Raises:
-            ServiceError: LimitExceededException if the budget is exhausted; ThrottlingException if it had been
-                reduced because the account is throttled.
+        Raises LimitExceededException if the budget runs out. If the caller's account is being throttled, the budget is
+        smaller than usual, and ThrottlingException is raised instead.
         """
         self.left -= steps
         if self.left >= 0:

@@ -45,14 +45,13 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     def match_request(
         self, request: EvaluationRequest, budget: PolicyEvaluationBudget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
     ) -> PrincipalMatch:
-        """Match the statement against a request, and return how its Principal element names the caller.
+        """Match the statement against a request, and return how specific its Principal is about the caller.
 
-        From least to most specific, a Principal names the caller by account, as one of a group (such as a role), or by
-        exact ARN. The result is ``PrincipalMatch.NOT`` (no match) if the resource or a condition does not match, or if
-        the Principal is no more specific than the level in the argument ``above``. The action must have been matched
-        already.
+        From least to most specific, a Principal can name the caller's account, a group such as its role, or its exact
+        ARN. Returns ``PrincipalMatch.NOT`` if the resource or a condition does not match, or if the match is no better
+        than ``best_so_far``. The action must have been matched already.
 
-        Raises ServiceError (LimitExceededException) if the budget is exhausted.
+        Raises LimitExceededException if the evaluation uses more CPU steps than ``budget`` allows.
         """
         principal_match = self.match_principal(request.principal)
         if principal_match <= above or not self.covers_resource(request, budget):
@@ -90,13 +89,10 @@ class StatementSet:
     def match(
         self, request: EvaluationRequest, budget: PolicyEvaluationBudget, enough: PrincipalMatch
     ) -> StatementMatch:
-        """Return the matching statement whose Principal names the caller most specifically.
+        """Return the matching statement that has the most specific Principal.
 
-        An exact ARN, for example, is more specific than an account. The search stops early once a statement reaches the
-        level in the argument ``enough``.
-
-        Raises:
-            ServiceError: LimitExceededException if the budget is exhausted.
+        An exact ARN, for example, is more specific than an account. The search stops at the first match that is at
+        least as specific as ``enough``. Raises LimitExceededException if it uses more CPU steps than ``budget`` allows.
         """
         best = (
             _find_best_matching_statement(self._unindexed, request, budget, enough, _NO_MATCH)
@@ -108,11 +104,11 @@ class StatementSet:
         return best
 
     def _may_have_better_principal_match(self, caller: Principal, above: PrincipalMatch) -> bool:
-        """Whether any statement in the index names the caller more specifically than the best match so far.
+        """Whether any indexed statement has a more specific Principal for this caller than ``best_so_far``.
 
-        The argument ``above`` is that best match. The index holds the statements that require a particular value of a
-        condition key. If this returns False, those condition keys need not be read. That helps the decision cache,
-        because a cached decision depends only on the condition keys that were read.
+        A statement is indexed if it requires a particular value of a condition key. If the result is False, those
+        condition keys need not be read. The cached decision then does not depend on them, so more requests can reuse
+        it.
         """
         return any(statement.match_principal(caller) > above for statement in self._indexed)
 

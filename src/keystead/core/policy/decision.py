@@ -129,7 +129,10 @@ class AccessDenied(ServiceError):
 def build_unknown_resource_error(
     principal: str, action: str, resource_text: str = PHRASE_FOR_HIDDEN_RESOURCE
 ) -> ServiceError:
-    """Return the error for a missing key of another account, which looks like a denial by a key policy."""
+    """Return the error for a key in another account that does not exist.
+
+    The error looks like a denial by a key policy, so that it does not reveal whether the key exists.
+    """
     return ServiceError(
         "AccessDeniedException", _format_denial_message(principal, action, resource_text, _UNKNOWN_RESOURCE_REASON)
     )

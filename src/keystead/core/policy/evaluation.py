@@ -94,9 +94,9 @@ def evaluate(
 def evaluate_grant_retirement(
     request: EvaluationRequest, caller_match: PrincipalMatch, identity: AttachedPolicies, budget: PolicyEvaluationBudget
 ) -> decision.PolicyDecision:
-    """Decide whether the caller may retire a grant, given how the grant names the caller.
+    """Decide whether the caller may retire a grant. Key policies do not apply.
 
-    Key policies do not apply. Raises the same errors as ``evaluate``.
+    ``caller_match`` is the result of ``match_retiring_principal``. Raises the same errors as ``evaluate``.
     """
     denied = _find_explicit_deny(request, identity, budget)
     if denied is not None:
@@ -207,10 +207,10 @@ def _evaluate_key_access(
 
 
 def _is_service_using_default_s3_key(request: EvaluationRequest) -> bool:
-    """Whether the storage service is making this request for the caller, with the account's default S3 key.
+    """Whether the storage service is using the account's default S3 key on the caller's behalf.
 
-    The storage service does so only after the caller's policies have allowed the S3 request itself. On AWS, too, a
-    bucket with the default key needs no KMS permission.
+    In that case, the caller's policies have already allowed the S3 request. As on AWS, no KMS permission is needed in
+    addition.
     """
     # These values are read as condition keys, so they become part of the module's cached decision. A direct request
     # from the caller has other values, and cannot reuse that decision.

@@ -123,10 +123,10 @@ def _is_constraint_at_least_as_strict(new: ContextConstraint | None, old: Contex
 
 
 def match_retiring_principal(grant: Grant, caller: Principal, account: str) -> PrincipalMatch:
-    """Return how specifically the caller matches a principal that may retire a grant issued by ``account``.
+    """Match the caller against the principals that may retire a grant, and return the most specific match.
 
-    A grant can be retired by its retiring principal, by its grantee if RetireGrant is among its operations, and by the
-    issuing account.
+    Those principals are the grant's retiring principal, its grantee if the grant allows RetireGrant, and the account
+    that issued the grant (``account``).
     """
     return max(
         PrincipalMatch.ACCOUNT if caller.account == account else PrincipalMatch.NOT,

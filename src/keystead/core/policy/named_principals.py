@@ -31,8 +31,8 @@ _PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
 def rename_principals_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
-    Unique IDs that ``replace_arns_by_ids`` has marked as not to be translated are left as they are. Their ARNs would
-    reveal the names of another account's principals.
+    Unique IDs that ``replace_arns_by_ids`` has escaped are not renamed. They belong to principals in other accounts,
+    whose names must not be revealed.
     """
 
     def rewrite(literal: str, name: str) -> str:
@@ -47,12 +47,11 @@ def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, st
 
     ``existing`` maps the ARNs to the IDs. ``author`` is the account that wrote the policy, or None for an operator.
 
-    When a policy is read, the IDs are translated back to ARNs. An account could abuse this to learn the name of another
-    account's principal, by putting an ID from its audit events into a policy. IDs of other accounts that the author
-    wrote are therefore marked as not to be translated. The mark is a JSON escape sequence in place of the ID's first
-    letter, which does not change the value.
+    When a policy is read, the IDs are translated back to ARNs. An author could abuse this to learn the name behind
+    another account's ID, such as one seen in an audit event. So if the submitted policy contains such an ID, its first
+    letter is stored as a JSON escape sequence. The value stays the same, but escaped IDs are never translated.
 
-    Raises LimitExceededException if these marks make the policy too long.
+    Raises LimitExceededException if the escape sequences make the policy too long.
     """
     foreign_ids = {
         unique_id for arn, unique_id in existing.items() if arn != unique_id and arn.split(":")[4:5] != [author]

@@ -241,7 +241,7 @@ OPERATORS: Final[Mapping[str, ConditionOperator]] = {
 
 
 def compile_comparison(name: str, values: Sequence[str], *, variables: bool) -> ValueTest:
-    """Compile the test of the operator ``name`` against these values.
+    """Return a function that compares a request's value with ``values``, using the condition operator ``name``.
 
     ``variables`` is false for policies of version 2008-10-17, which have no policy variables.
     """
@@ -259,10 +259,10 @@ def match_any_resource(_resource: str, _context: ConditionValues, _budget: Polic
 
 
 def compile_resource_pattern(text: str, *, variables: bool) -> ValueTest:
-    """Compile a Resource value to a test of a resource's ARN; for ``*``, return ``match_any_resource``.
+    """Return a function that checks whether an ARN matches a value of a policy's Resource element.
 
-    Raises:
-        ServiceError: MalformedPolicyDocumentException unless the value is ``*`` or an ARN with six parts.
+    For ``*``, that function is ``match_any_resource``. Raises MalformedPolicyDocumentException unless the value is
+    ``*`` or an ARN with six parts.
     """
     if text == "*":
         return match_any_resource

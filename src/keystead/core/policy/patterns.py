@@ -141,7 +141,7 @@ class _PatternPiece:
         return -1
 
     def _build_character_masks(self) -> dict[str, int]:
-        """Return the positions of each character in the piece, as bit masks."""
+        """Map each literal character in this part of the pattern to a bit mask of the positions where it occurs."""
         marks: dict[str, int] = {}
         for offset, run in self._runs:
             for position, character in enumerate(run, offset):

@@ -132,12 +132,12 @@ def handle_missing_or_multiple_values(
 
     The inputs are the policy variables in ``used_variables`` and, if given, the condition key ``key``.
 
-    No value: a policy value that contains such a variable matches nothing, so a negated condition in an Allow statement
-    would grant access. The decorator makes that condition false instead.
+    If a variable has no value, a string that contains it matches nothing. A negated condition in an Allow statement
+    would then grant access, so the decorator makes that condition false.
 
-    Several values: this happens if tag keys or encryption context keys differ only in case, or if a variable refers to
-    a multivalued condition key. An Allow statement must then match for every value, and a Deny statement for any value.
-    So a caller cannot gain access by adding a second tag that differs only in case.
+    An input has several values if tag keys or encryption context keys differ only in case, or if a variable refers to a
+    multivalued condition key. An Allow statement must then match every value, and a Deny statement only one. So a
+    caller cannot gain access by adding a tag that differs only in case.
     """
     needed = used_variables if negated and allow else ()
     variables = dict.fromkeys(variable.key for variable in used_variables)
