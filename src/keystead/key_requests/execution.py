@@ -75,9 +75,10 @@ class KeyStoreRelay:
     async def relay_requests_to_key_store(
         self, item: WorkItem, voucher: bytes, outcome: WorkItemResult
     ) -> WorkItemResult:
-        """Send the module's requests to the key store, resubmit ``item`` with each response, and return the outcome.
+        """Relay messages between a security module and a custom key store, and return the module's final result.
 
-        Raises PeerUnavailable.
+        After each response from the key store, the client's request (``item``) is submitted to a module again, with
+        that response attached. Raises PeerUnavailable.
         """
         await ensure_task()
         while outcome.key_store_request:
@@ -142,10 +143,10 @@ class RequestExecutor:
         """Writes of last-use times that timed out and are still running. No new one starts until they finish."""
 
     def copy_with_decorated_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
-        """Return a copy of this executor in which the function ``wrap`` has been applied to three dependencies.
+        """Return a copy of this executor whose key loader, security module client and database writer are traced.
 
-        They are the objects that load key records, call the security modules and write to the database. The copy shares
-        the counts of waiting requests with the original.
+        ``wrap`` adds the tracing to each of them. The copy and the original share the per-account limit on waiting
+        requests.
         """
         records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
         return RequestExecutor(
@@ -155,8 +156,8 @@ class RequestExecutor:
     async def execute(self, admitted: AdmittedRequest, done: int = 0) -> ExecutedRequest:
         """Execute a request, and return its outcome once its changes are durable.
 
-        ``done`` is the number of entries of a batch that have already been executed. If it is 0, the whole batch is
-        executed. Otherwise only as many of the remaining entries are executed as a module handles in one call.
+        A module may need several calls to execute a batch. Leave ``done`` at 0 to have all of them made. A higher value
+        skips that many entries, and executes only as many of the rest as a module handles in one call.
 
         The request is retried with freshly read key records:
 
@@ -205,12 +206,19 @@ class RequestExecutor:
         )
 
     async def _are_records_durable(self, admitted: AdmittedRequest, located: RequestWithKeyRecords) -> bool:
-        """Wait until the request's keys are durable, and return whether they are still the ones in ``located``."""
+        """Wait until a database failover can no longer lose the request's key records, and read them again.
+
+        Returns whether they are the same as the records that were read earlier (``located``).
+        """
         await ensure_task()
         return not located.item.keys or (await self._records.locate(admitted, durable=True)).item == located.item
 
     async def _confirm_material(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
-        """Read the request's keys again once they are durable, and report that to the modules."""
+        """Tell the security modules that the request's key records are durable.
+
+        The modules do not use new key material before that. This method first waits until a database failover can no
+        longer lose the records, and returns the records as read at that point.
+        """
         await ensure_task()
         located = await self._records.locate(admitted, durable=True)
         self._modules.broadcast_committed_metadata([key.head for key in located.item.keys])
@@ -234,7 +242,7 @@ class RequestExecutor:
     async def _retry_until_ready(
         self, admitted: AdmittedRequest, done: int
     ) -> tuple[RequestWithKeyRecords, WorkItemResult]:
-        """Retry until a module has prepared what the request needs, such as an RSA key."""
+        """Resubmit a request while the security module is not ready, such as while it generates an RSA key."""
         account = admitted.authenticated.account
         if self._waiting[account] >= MAX_WAITING_REQUESTS_PER_ACCOUNT:
             raise build_throttling_error()
@@ -326,9 +334,10 @@ def _skip_completed_part_of_batch(located: RequestWithKeyRecords, done: int) -> 
 
 
 def _reports_change_as_done(operation: Operation, outcome: WorkItemResult) -> bool:
-    """Whether an outcome that writes nothing still acknowledges a change, as for a retry that finds the change stored.
+    """Whether a module reported success for a change, although it returned nothing to write.
 
-    The first attempt's commit may have failed, so that a failover can still discard the change.
+    This happens when a retry finds that the change is already stored. If the first attempt's commit failed, a database
+    failover could still lose the change, so the response must wait until the change is durable.
     """
     return operation.mutates and not outcome.code and operation.name not in _ENCRYPTING_WRITE_OPERATIONS
 
@@ -336,8 +345,8 @@ def _reports_change_as_done(operation: Operation, outcome: WorkItemResult) -> bo
 def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -> bool:
     """Return True if a module's response can be sent to the client, and False if the request must be retried.
 
-    This is called only for responses that contain no change to write. A retry is needed if a stale key record may have
-    caused an error.
+    An error is retried if an outdated cached key record could have caused it. This function is not called for responses
+    that update the database.
     """
     if outcome.replication_message or outcome.code == BATCH_UNFINISHED_CODE:
         return True

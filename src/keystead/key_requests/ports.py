@@ -15,15 +15,18 @@ class SecurityModules(Protocol):
     """The security modules of one region."""
 
     def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> Awaitable[WorkItemResult]:
-        """Have a security module execute this request, and return the outcome; raises PeerUnavailable.
+        """Have a security module execute a client's request (``item``), and return the result.
 
-        ``voucher`` is an encrypted key from the authentication service. The module uses that key to verify that the
-        request has been authenticated. ``digest`` is the SHA-256 of the request's body, if the caller has already
-        computed it.
+        ``voucher`` is the authentication service's session key in encrypted form. The module needs it to verify that
+        the request was authenticated. ``digest`` is the SHA-256 of the request's body, if already computed. Raises
+        PeerUnavailable.
         """
 
     def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
-        """Send durably stored metadata records to all modules, which then use their material and reject older ones."""
+        """Send key metadata to all security modules once it is durably stored.
+
+        The modules then start to use the new key material, and reject older metadata for the same keys.
+        """
 
 
 class StandbyDatabases(Protocol):

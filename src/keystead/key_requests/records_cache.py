@@ -29,7 +29,7 @@ CACHE_TTL_SECONDS: Final = 1.0
 MAX_CACHE_ENTRIES: Final = 8192
 """Applies separately to key records and to aliases."""
 DURABLE_READ_TIMEOUT_SECONDS: Final = 5.0
-"""A durable read waits for a commit, which blocks while the database has no synchronous standby."""
+"""How long to wait for a record to become durable. Commits block while the database has no synchronous standby."""
 
 
 class RecordsCache:
@@ -80,7 +80,9 @@ class RecordsCache:
         are blocked.
         """
         if self.standbys is not None and self.standbys.are_in_use():
-            raise RepositoryUnavailable("the database has no primary, so new key material cannot be confirmed")
+            raise RepositoryUnavailable(
+                "cannot check that new key material is stored durably, because the database has no primary"
+            )
         reading = self._durable_reads.get((key_id, owner))
         if reading is None or reading.done():
             reading = self._durable_reads[key_id, owner] = asyncio.create_task(self._read_durably(key_id, owner))

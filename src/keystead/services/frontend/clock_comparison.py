@@ -46,7 +46,10 @@ class ClockMonitor:
         return not should_stop_serving([self._hosts.get(name) for name in self._addresses], self._database)
 
     def find_outliers(self) -> frozenset[str]:
-        """Return the hosts whose clock skew would make them reject requests that this host has authenticated."""
+        """Return the hosts whose clocks differ too much from this host's.
+
+        Those hosts would reject requests that this host has authenticated.
+        """
         return find_skewed_hosts(self._hosts)
 
     def get_host_reports(self) -> Mapping[str, HostClockReport | None]:

@@ -107,7 +107,7 @@ class XksBackend(KeyStoreBackend):
         return request.key
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Encrypt with the customer's key ARN as additional authenticated data."""
+        """Have the XKS proxy encrypt the request's content. The KMS key's ARN is the additional authenticated data."""
         payload = xks_proxy.XksEncryptRequest(
             request_metadata=xks_proxy.build_request_metadata(request),
             plaintext=request.content,

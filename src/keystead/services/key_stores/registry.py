@@ -53,9 +53,9 @@ class KeyStoreRegistry:
         return self._stores
 
     def record_request_id(self, proof: bytes, expires: int, now: int) -> None:
-        """Record the ID of an authenticated request; raises ProofReplayed if it was recorded before.
+        """Record the ID of an authenticated request, to detect replays. Raises ProofReplayed if the ID is not new.
 
-        The ID is stored durably with the next write.
+        The ID is saved to disk the next time that the registry file is written.
         """
         if proof in self._proofs:
             raise ProofReplayed("the request is a replay: it has already changed a key store")
@@ -76,8 +76,8 @@ class KeyStoreRegistry:
         If ``keys`` does not include the file's current key, the call is ignored. The usual cause is that ``keys`` came
         from a host that has not received the newest keys yet.
 
-        If that happens many times in a row, ``keys`` is accepted anyway. The identity store, which holds these keys,
-        must then have been restored from a backup, so the newer keys are lost.
+        After many such calls in a row, ``keys`` is used anyway. By then, the likely cause is that the identity store,
+        which holds these keys, was restored from a backup and has lost the newer keys.
         """
         file = self._file
         is_known = not file.uses_key_id_format(file.ciphertext) or any(map(file.is_sealed_under, keys))

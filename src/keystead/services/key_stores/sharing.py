@@ -62,7 +62,7 @@ async def wait_until_readable(
 ) -> None:
     """Wait until this host can decrypt the shared key store registry.
 
-    Until then, its key store service must not take over from the one on another host.
+    Until then, this host must not take over as the active key store service.
     """
     while True:
         try:
@@ -120,9 +120,9 @@ async def poll_for_new_keys(
 
 
 async def reencrypt_registry_under_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> None:
-    """Re-encrypt the list of custom key stores under its newest encryption key, and publish it for the other hosts.
+    """Re-encrypt the key store registry under the newest key from ``fetch_keys``, and share it with other hosts.
 
-    ``fetch_keys`` supplies the encryption keys. Raises PeerUnavailable, Refusal, RepositoryError or OSError.
+    Raises PeerUnavailable, Refusal, RepositoryError or OSError.
     """
     registry.update_encryption_keys(await fetch_keys())
     await registry.publish_changes_to_other_hosts()

@@ -92,7 +92,7 @@ class KmipServer:
                 connection.writer.transport.abort()
 
     async def serve(self, listener: socket.socket) -> None:
-        """Serve clients that connect to a listening socket, which is closed at the end."""
+        """Serve KMIP clients on a listening socket until the server is stopped, then close the socket."""
         acceptor = Acceptor(
             listener,
             lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._serve_connection),

@@ -91,9 +91,10 @@ class DescribeDomainStage:
         return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
 
     async def _measure_key_rotation_speed(self, before: Rotation) -> tuple[Rotation, int | None]:
-        """Wait a second, then return the domain key rotation's new state and its rate in keys per second.
+        """Measure for one second how fast a domain key rotation is progressing.
 
-        The rate is None if the rotation has moved on to another stage.
+        Returns the rotation's latest state, and its speed in keys per second. The speed is None if the rotation has
+        moved on to another stage.
         """
         started = self._clock.monotonic()
         await asyncio.sleep(_RATE_MEASUREMENT_SECONDS)

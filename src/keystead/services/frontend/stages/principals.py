@@ -23,10 +23,11 @@ _UNIQUE_ID_PREFIXES: Final = ("AIDA", "AROA")
 async def resolve_named_principals(
     signed: AuthenticationRequest, admitted: AdmittedRequest, authentication: Authenticator
 ) -> tuple[AuthenticationRequest, AdmittedRequest]:
-    """Have the authentication service confirm which of the principals in the request's policy or grant exist.
+    """Check with the authentication service whether the principals in a request's policy or grant exist.
 
-    This authenticates the request again, and the new proof of authentication lists them for the security module. A
-    request that names no principal is returned unchanged. Raises the same errors as ``Authenticator.authenticate``.
+    The request is authenticated again, and the new authentication proof tells the security module which principals
+    exist. A request that names no principal is returned unchanged. Raises the same errors as
+    ``Authenticator.authenticate``.
     """
     named = admitted.operation.named_principals(admitted.request)
     if not named:
