@@ -337,7 +337,7 @@ def test_a_change_repeated_within_a_second_must_be_signed_again(compromised_serv
         compromised_services.try_execute(action, members, OWNER).code for action in ("DisableKey", "EnableKey")
     ] == ["", ""]
     again = compromised_services.try_execute("DisableKey", members, OWNER)
-    assert (again.code, "Sign it again" in str(again.message)) == ("ThrottlingException", True)
+    assert (again.code, "Sign your request again" in str(again.message)) == ("ThrottlingException", True)
     compromised_services.domain.clock.time += 1000
     assert compromised_services.try_execute("DisableKey", members, OWNER).code == ""
 

@@ -269,7 +269,7 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
         service.read_key_metadata(key_id).versions,
     )
     resting = {version.number: DomainKeyId(earlier.id)}
-    with pytest.raises(RecordError, match="older than the one that first encrypted it"):
+    with pytest.raises(RecordError, match="older than its original domain key"):
         compute_shredding_progress(
             service.read_key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
         )
@@ -324,7 +324,9 @@ def test_a_primary_key_with_replicas_cannot_be_shredded(
     service.records[key_id] = KeyRecord(
         service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
-    with expect_service_error("KMSInvalidStateException", f"{metadata.arn} has replica keys."):
+    with expect_service_error(
+        "KMSInvalidStateException", f"{metadata.arn} has replica keys. Shred the replicas first."
+    ):
         service.call(operation, key_id=key_id, **members)
 
 
@@ -353,8 +355,11 @@ def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService,
     ("members", "said"),
     [
         ({}, "Specify AgeInDays, UnusedInDays or both"),
-        ({"age_in_days": 96}, "The rule would shred the key in less than 7 days"),
-        ({"age_in_days": 30, "unused_in_days": 30}, "The rule would shred the key in less than 7 days"),
+        ({"age_in_days": 96}, "AgeInDays is too low: the key would be shredded in less than 7 days"),
+        (
+            {"age_in_days": 30, "unused_in_days": 30},
+            "AgeInDays is too low: the key would be shredded in less than 7 days",
+        ),
     ],
 )
 def test_a_rule_needs_a_condition_and_a_week(

@@ -169,7 +169,7 @@ def test_the_owner_can_decrypt_the_lock_locally(service: SimulatedService, key_i
     with expect_service_error(
         "ValidationException",
         "1 validation error detected: LockKey is incorrect. "
-        "To get it, decrypt the Lock field of the DescribeSuspension response with your private key",
+        "It must be the Lock field of the DescribeSuspension response, decrypted with your private key",
     ):
         service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=bytes(32))
     assert service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
@@ -212,7 +212,7 @@ def test_keys_with_an_inactivity_shredding_rule_cannot_be_suspended(service: Sim
     with expect_service_error(
         "KMSInvalidStateException",
         f"{service.read_key_metadata(key_id).arn} has a rule that shreds it when unused. "
-        "Delete the shredding rule before suspending it.",
+        "Delete the shredding rule before you suspend the key.",
     ):
         suspend(service, key_id)
     service.call(PUT_SHREDDING_RULE_OPERATION, key_id=key_id, age_in_days=400)
