@@ -98,7 +98,7 @@ def read_subject_names(pem: bytes) -> tuple[str, ...]:
 
 
 def create_self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
-    """Return a new self-signed server certificate for these hosts and its private key, both in PEM.
+    """Create a self-signed server certificate for ``hosts``. Return the certificate and its private key in PEM.
 
     Clients must trust this certificate directly. ``now`` is in milliseconds since the epoch.
     """
@@ -144,12 +144,12 @@ def verify_signature_and_chain(
 ) -> None:
     """Verify a signature and the certificate chain of its signer.
 
-    ``certificate`` and ``bundle`` are DER. All must be valid at ``now``, in milliseconds since the epoch.
+    ``certificate`` and ``bundle`` are DER. All certificates must be valid at ``now``, in milliseconds since the epoch.
 
     Raises:
         FormatError: a certificate is malformed, has a key that is not on P-384, is not signed with ECDSA and SHA-384,
             or has the same name as another one.
-        SignatureError: the chain does not lead to a root now, or the signature does not verify.
+        SignatureError: the chain is not valid or does not lead to a trusted root, or the signature does not verify.
     """
     leaf, *others = certificates = [_load_certificate(encoded) for encoded in (certificate, *bundle)]
     # Stops a denial of service: with repeated names, the library could try a huge number of chains.
@@ -215,12 +215,12 @@ def _verify_chain(leaf: Certificate, others: list[Certificate], roots: TrustRoot
 
 def _require_cert_sign_usage(_policy: Policy, _certificate: Certificate, usage: KeyUsage) -> None:
     if not usage.key_cert_sign:
-        raise ValueError("the key usage does not allow signing certificates")
+        raise ValueError("the CA certificate's key usage does not include keyCertSign")
 
 
 def _require_signature_usage(_policy: Policy, _certificate: Certificate, usage: KeyUsage | None) -> None:
     if usage is not None and not usage.digital_signature:
-        raise ValueError("the key usage does not allow signatures")
+        raise ValueError("the leaf certificate's key usage does not include digitalSignature")
 
 
 # The library's default policy is for web servers. These certificates name no host.

@@ -20,12 +20,12 @@ _ecdsa: Final = ec.ECDSA(SHA256())
 
 
 def require_public_key(public: bytes) -> None:
-    """Raise FormatError unless this is a canonically encoded public key on the curve."""
+    """Raise FormatError unless ``public`` is a canonically encoded P-256 public key."""
     _load_public_key(public)
 
 
 def verify(public: bytes, message: bytes, signature: bytes) -> None:
-    """Raise SignatureError unless the signature over the message verifies, FormatError for a malformed key."""
+    """Verify an ECDSA signature. Raises SignatureError if it is invalid, and FormatError if the key is malformed."""
     try:
         _load_public_key(public).verify(signature, message, _ecdsa)
     except InvalidSignature:

@@ -25,7 +25,7 @@ def get_hash_algorithm(algorithm: str) -> HashAlgorithm:
 
 
 def get_oaep_padding(algorithm: str) -> padding.OAEP:
-    """Return the padding of an encryption algorithm."""
+    """Return the OAEP padding for an AWS KMS algorithm name, such as RSAES_OAEP_SHA_256."""
     chosen = get_hash_algorithm(algorithm)
     return padding.OAEP(padding.MGF1(chosen), chosen, None)
 

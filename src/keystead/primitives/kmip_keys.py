@@ -57,7 +57,7 @@ def decrypt_gcm(key: bytes, iv: bytes, ciphertext: bytes, additional_data: bytes
     try:
         return decryptor.update(ciphertext) + decryptor.finalize()
     except InvalidTag:
-        raise SealError("the tag is invalid") from None
+        raise SealError("the GCM authentication tag is invalid") from None
 
 
 def generate_rsa_key_pair(bits: int) -> tuple[bytes, bytes]:

@@ -256,7 +256,7 @@ def dearmor(text: str) -> bytes:
 def has_default_parameters(namespace: str, signature: bytes) -> bool:
     """Whether an SSHSIG signature has the defaults of ``ssh-keygen``: SHA-512 and an empty reserved field.
 
-    Version 0.1.0 can verify no others. Raises FormatError if this is not an SSHSIG signature.
+    Keystead 0.1.0 can verify only such signatures. Raises FormatError if this is not an SSHSIG signature.
     """
     parsed = _parse_signature(namespace, signature)
     return (parsed.reserved, parsed.algorithm) == (b"", _SHA512)

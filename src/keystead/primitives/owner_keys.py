@@ -29,8 +29,7 @@ def convert_public_key_to_der(encoded: bytes) -> bytes:
 def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
     """Decrypt the symmetric key that protects a suspended KMS key, using the owner's RSA private key.
 
-    ``lock`` is the RSA ciphertext. Raises FormatError if the private key is unusable, and SealError if it is the wrong
-    one.
+    Raises FormatError if the private key is unusable, and SealError if it does not decrypt ``wrapped_key``.
     """
     load = serialization.load_pem_private_key if _PEM_MARKER in private_key else serialization.load_der_private_key
     try:

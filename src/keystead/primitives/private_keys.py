@@ -123,9 +123,9 @@ def generate_rsa(spec: str) -> bytearray:
 
 
 def import_pkcs8(spec: str, encoded: Buffer) -> bytearray:
-    """Return the material of a PKCS #8 private key in DER, in a buffer that the caller wipes.
+    """Parse a DER-encoded PKCS #8 private key, and return its key material in a buffer that the caller wipes.
 
-    Raises FormatError unless the key is of this spec and matches the public key that may come with it.
+    Raises FormatError if the key does not match ``spec``, or if the input includes a public key that does not match.
     """
     # Check the algorithm first. The library would also accept legacy formats of RSA and elliptic-curve keys, and a DSA
     # key would block the module for seconds.

@@ -64,7 +64,10 @@ def encrypt(public: bytes, algorithm: str, plaintext: Buffer) -> bytes:
 
 
 def encapsulate(public: bytes) -> tuple[bytearray, bytes]:
-    """Return a new shared secret, in a buffer that the caller wipes, and its encapsulation to an ML-KEM key."""
+    """Generate a shared secret for an ML-KEM public key, and return the secret and its ciphertext.
+
+    The caller wipes the secret.
+    """
     shared, encapsulated = _load_public_key(public).encapsulate()
     return move_to_buffer(shared), encapsulated
 

@@ -174,7 +174,7 @@ def unseal(key: Key, label: DomainSeparationLabel, nonce: bytes, sealed: Buffer,
 
 
 def encode_gcm_nonce(number: int) -> bytes:
-    """Return the AES-GCM nonce for a message, from its sequence number under the message key."""
+    """Encode a message's sequence number as a 12-byte AES-GCM nonce."""
     return number.to_bytes(12, "big")
 
 

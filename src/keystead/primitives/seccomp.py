@@ -98,7 +98,7 @@ ALLOWED_SYSCALLS: Final = MappingProxyType(
 Where aarch64 has only a newer variant, such as ``fchmodat``, the second number is that of the variant.
 """
 _AUDIT_ARCHITECTURES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
-"""The kernel's identifier of each architecture, in the order of the numbers above."""
+"""The kernel's ``AUDIT_ARCH_*`` value for each architecture, in the order of the numbers above."""
 _FIRST_POST_LINUX_5_0_SYSCALL: Final = 424
 """First number of the system calls added since Linux 5.0, which is the same on every architecture."""
 _PR_SET_SECCOMP: Final = 22

@@ -42,7 +42,7 @@ def validate_suspension_public_key(public: bytes) -> bytes:
     """Validate the RSA public key under which an owner suspends a KMS key, and return its SHA-256 fingerprint.
 
     The fingerprint tells the owner which private key is needed later. Raises FormatError unless the key has one of
-    ``SUSPENSION_RSA_KEY_SPECS`` and the exponent 65,537, and is canonically encoded as SubjectPublicKeyInfo.
+    ``RSA_SPECS_FOR_SUSPENDING_KEYS`` and the exponent 65,537, and is canonically encoded as SubjectPublicKeyInfo.
     """
     key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
     sizes = {RSA_BITS[spec] for spec in SUSPENSION_RSA_KEY_SPECS}
@@ -61,14 +61,14 @@ def validate_suspension_public_key(public: bytes) -> bytes:
 def generate_suspension_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
     """Generate a 32-byte key for suspending a KMS key; return it in plaintext and wrapped under the owner's RSA key.
 
-    ``validate_suspension_public_key`` must have accepted the public key.
+    ``validate_owner_public_key`` must have accepted the public key.
     """
     key = Secret.random(_SUSPENSION_KEY_BYTES, source)
     return key, encrypt(public, SUSPENSION_WRAPPING_ALGORITHM, key.view)
 
 
 def wrap_key_for_hsm(modulus: bytes, key: Buffer) -> bytes:
-    """Wrap an HMAC-SHA-512 key for the RSA key of a hardware security module.
+    """Wrap an HMAC-SHA-512 key with the RSA public key of a hardware security module.
 
     Raises FormatError if ``modulus`` is not a valid RSA modulus.
     """

@@ -108,7 +108,7 @@ class KeyStoreCiphertextBlob(msgspec.Struct, frozen=True, gc=False):
     version: int
     """The key version, starting at 1."""
     layer: bytes
-    """A ciphertext blob of the same key and version, encrypted by the key store (``KeyStoreEncryptionLayer``)."""
+    """A ciphertext blob of the same key and version, encrypted by the key store (``CiphertextFromKeyStore``)."""
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
@@ -173,7 +173,7 @@ def _decode_key_id(kind: int, raw: bytes) -> KeyId:
 
 
 class KeyStoreEncryptionLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The encryption that a custom key store adds to a ciphertext blob."""
+    """A ciphertext blob after a custom key store has encrypted it a second time."""
 
     vector: bytes
     tag: bytes

@@ -85,7 +85,10 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         )
 
     def build_aad(self, binding: bytes) -> bytes:
-        """Return the additional authenticated data: the header, then ``binding``, which identifies the owner."""
+        """Return the additional authenticated data: the header, followed by ``binding``.
+
+        ``binding`` identifies what the content belongs to, such as one version of a KMS key.
+        """
         return encode_header(self.sealed_class, self.domain_key) + binding
 
 
