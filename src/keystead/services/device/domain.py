@@ -37,7 +37,7 @@ class DomainTracker:
         self._newest = successor.state, successor.hash
 
     def get_device_key(self, module: ModuleId) -> bytes:
-        """Return the RSA modulus of the HSM of a module in the domain.
+        """Return the public key (RSA modulus) of a domain member's HSM.
 
         Raises NotExportable if the module is not a member or has no HSM, because no key may then be wrapped for it.
         """

@@ -114,7 +114,7 @@ class DeviceConnection(ChannelHandler):
         modulus = self._require_domain_tracker().get_device_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:
-            raise FormatError("a module's root secret cannot be wrapped for other members of the domain")
+            raise FormatError("cannot wrap the key: it is the module's root secret, which must never leave the HSM")
         return device.WrapKeyResponse(self._token.wrap(open_key.key, modulus))
 
     def update_domain_members(self, request: device.SetDomainTokenRequest) -> device.SuccessResponse:
@@ -134,7 +134,7 @@ class DeviceConnection(ChannelHandler):
 
     def _get_open_key(self, handle: int) -> LoadedKey:
         if handle not in self._keys:
-            raise FormatError("the key is not open on this connection")
+            raise FormatError(f"key handle {handle} does not exist on this connection")
         return self._keys[handle]
 
 

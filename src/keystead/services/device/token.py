@@ -104,9 +104,9 @@ class Pkcs11Token:
         return self._run(find)
 
     def create_root_secret(self, generation: int) -> None:
-        """Create the key that encrypts the module's state file (its root secret), with this generation number.
+        """Create root secret number ``generation``, a key that encrypts the security module's state file.
 
-        A key with this number can exist only if an earlier attempt was interrupted before using it, so it is replaced.
+        Replaces any existing key with that number. Such a key is an unused leftover from an interrupted attempt.
         """
 
         def create(session: Session) -> None:
@@ -124,7 +124,7 @@ class Pkcs11Token:
             key.destroy()
 
     def get_root_secret(self, generation: int) -> KeyObject:
-        """Return the module's root secret with this generation number; raises DeviceUnavailable if there is none."""
+        """Return a handle to root secret number ``generation``; raises DeviceUnavailable if it does not exist."""
         found: list[Any] = self._run(lambda session: list(session.get_objects(self._make_search_template(generation))))
         if len(found) != 1:
             raise DeviceUnavailable(f"the device has no root secret of generation {generation} for this module")
@@ -186,7 +186,7 @@ class Pkcs11Token:
         return self._run(unwrap)
 
     def generate(self, name: str) -> KeyObject:
-        """Generate a key, which stays in the device until ``discard``."""
+        """Generate a key in the HSM. It stays there until ``destroy_unwrapped_key`` is called."""
         return self._run(lambda session: _generate_secret(session, name, _SHARED_KEY_TEMPLATE, store=False))
 
     def wrap(self, key: KeyObject, modulus: bytes) -> bytes:
@@ -211,7 +211,7 @@ class Pkcs11Token:
         return self._run(wrap)
 
     def destroy_unwrapped_key(self, key: KeyObject) -> None:
-        """Destroy a key in the device. Its wrapped copies are stored elsewhere."""
+        """Remove a key that ``unwrap`` or ``generate`` returned from the HSM. Its wrapped copies are not affected."""
         with suppress(DeviceUnavailable, OperatorError, PeerUnavailable):  # the key ended with the session
             self._run(lambda _: key.destroy())
 
@@ -226,10 +226,12 @@ class Pkcs11Token:
         return {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribute.LABEL: self._make_label(generation)}
 
     def _run(self, work: Callable[[Session], T]) -> T:
-        """Run ``work`` in the session, retrying while the device is busy.
+        """Run ``work`` in the PKCS #11 session, retrying while the HSM is busy.
 
-        Raises PeerUnavailable if the session is lost, which closes every open key; DeviceUnavailable if the device
-        rejects the call or stays busy; OperatorError if the login fails.
+        Raises:
+            PeerUnavailable: the session was lost, so all key handles are invalid.
+            DeviceUnavailable: the HSM rejects the call or stays busy.
+            OperatorError: the login fails.
         """
         try:
             result = self._run_with_retries(work)
@@ -279,7 +281,7 @@ class Pkcs11Token:
         except exceptions.PKCS11Error as error:
             raise OperatorError(
                 f"cannot use the PKCS #11 library {self._library}: {error}",
-                "set library to the path of the device's PKCS #11 library",
+                "set 'library' in the configuration to the path of the HSM's PKCS #11 library",
             ) from None
         labels = [token.label for token in library.get_tokens()]
         if labels.count(self._label) == 1:
@@ -290,7 +292,7 @@ class Pkcs11Token:
         quantity = "several tokens" if self._label in labels else "no token"
         raise OperatorError(
             f"there is {quantity} with the label {self._label}; there is {', '.join(sorted(filter(None, labels)))}",
-            "set token to the label of one token, or connect its device",
+            "set 'token' in the configuration to a label that exactly one token has, or connect the HSM",
             is_transient=True,
         )
 
@@ -318,9 +320,9 @@ def _generate_secret(session: Session, name: str, template: Template, *, store: 
 
 
 def _create_key_with_supported_attributes(make: Callable[[Template], Any]) -> KeyObject:
-    """Create a secret with the first template variant that the device accepts.
+    """Create a key by trying each vendor's set of PKCS #11 attributes until the HSM accepts one.
 
-    Raises the last error if it accepts none.
+    Raises the last error if the HSM accepts none.
     """
     for variant in _VENDOR_SPECIFIC_KEY_ATTRIBUTES[:-1]:
         with suppress(*_INVALID_KEY_ATTRIBUTE_ERRORS):

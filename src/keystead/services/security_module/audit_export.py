@@ -44,13 +44,13 @@ class AuditExportConnection(ArchiverConnection):
         return archiving.LiveAuditFileChunk(module.identity.id, first, newest, content)
 
     def _sign_last_event_position(self, account: str) -> bytes:
-        """Sign the position of the account's last event in the audit trail.
+        """Sign the head of the account's hash chain, which identifies the account's newest audit event.
 
         With this signature, front ends can detect that a compromised event reader has omitted events (mitigation M43 in
         the threat model).
         """
         module = self._module
-        # Find the end first: doing so can update ``separated_by_account_since``.
+        # Find the end first: doing so can update ``per_account_chains_start_time``.
         end = module.trail.get_account_chain_head(account)
         statement = SignedAuditChainHead(
             module.identity.id, module.clock.now(), account, end, module.trail.separated_by_account_since

@@ -54,8 +54,8 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
     """Return the change that removes the damaged parts of a key's record.
 
     Raises StateMismatch unless the quorum's request lists this key and all of its damaged parts. Raises RecordError if
-    the record is outdated or belongs to another key. Errors from ``verify_approved_change`` and ``find_damaged_parts``
-    propagate.
+    the record is outdated or belongs to another key. Errors from ``verify_approved_change`` and
+    ``find_damage_in_key_record`` propagate.
     """
     current = module.membership.installed_domain
     # Stops the coordinator (T5) or a minority of operators (T7) from destroying key material on their own.
@@ -67,7 +67,8 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
     if examined is None:
         if not named.is_lost:
             raise StateMismatch(
-                "the key's metadata record is damaged, but the approved request does not list it: make a new request"
+                "the key's metadata is damaged, but the operators approved discarding only some key versions: "
+                "create a new request to discard the whole key"
             )
         return DiscardDamageResponse(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
@@ -96,7 +97,7 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
 
 
 def _examine_record(module: SecurityModule, record: KeyRecord) -> _DamageReport | None:
-    """Find out which parts of a record decrypt; return None if the metadata record does not."""
+    """Find the intact and damaged versions of a key; return None if the key's metadata cannot be decrypted."""
     try:
         key = module.vault.open_record(KeyRecord(record.head, {}, {}))
     except RecordError as error:

@@ -43,7 +43,7 @@ class Hsm:
         return self._service.disconnect_count
 
     def list_root_secrets(self) -> Mapping[int, "HsmKeyHandle"]:
-        """Return handles to the root secrets, which encrypt the module's file, by generation number."""
+        """Return ``{generation: handle}`` for the root secrets in the HSM, which encrypt the module's state file."""
         found = self.call(device.ListRootSecretsResponse, device.ListRootSecretsRequest())
         return {
             generation: HsmKeyHandle(self, device.OpenRootSecretRequest(generation)) for generation in found.generations
@@ -112,7 +112,7 @@ class Hsm:
 
 
 class HsmKeyHandle:
-    """A handle to a key in the device. Implements ``RemoteKey``."""
+    """A handle to a key in the device. Implements ``HsmBackedKey``."""
 
     def __init__(self, hsm: Hsm, open_request: device.Request) -> None:
         """Create the handle. The request that opens the key is sent again on every new connection."""

@@ -4,7 +4,7 @@ The coordinator triggers this work, but is not trusted. The module acts only on 
 metadata record, and by its own clock. To delete a key or its material, it also needs a signed statement from another
 member that this is due.
 
-The coordinator also supplies the records. ``require_newest_key_record`` stops it from passing an outdated record that
+The coordinator also supplies the records. ``reject_outdated_key_record`` stops it from passing an outdated record that
 this module can recognize, such as one from before a deletion was cancelled (L3).
 """
 
@@ -63,9 +63,11 @@ def prepare_replication_step(
 
 
 def apply_replication(module: SecurityModule, request: messages.ApplyReplication) -> messages.ApplyReplicationResponse:
-    """Apply a replication message. Return the change, and a reply if the sender expects one.
+    """Apply another region's replication message to a multi-Region key.
 
-    Raises RecordError. Errors of ``ModuleReplicationMessenger.read_message`` and ``write_message`` pass through.
+    Returns the update to the key's record, if any, and a reply if the sender expects one. Raises RecordError if the
+    record is invalid or outdated, or if the message belongs to a customer's request. Errors from
+    ``ModuleReplicationMessenger.read_message`` and ``write_message`` propagate.
     """
     key, now = module.vault.open_record(request.record), module.clock.now()
     module.executor.require_newest_key_record(key.metadata, now)
@@ -76,7 +78,9 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
         # A message that belongs to a customer's request may be applied only with that authenticated request, and under
         # this region's policies. Stops the coordinator from applying it on its own (M23).
         if contents.request:
-            raise RecordError("this replication message can be applied only by the customer request that created it")
+            raise RecordError(
+                "the replication message is part of a customer's request, and cannot be applied without that request"
+            )
         change = replication.apply_replication_message(module.vault, key, contents, replication_message.material, now)
     if change is not None:
         key = module.vault.open_record(apply_key_change(request.record, change.keys[0]))
@@ -100,11 +104,13 @@ def _has_pending_replication(module: SecurityModule, head: bytes) -> bool:
 
 
 def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ShreddingReceiptResponse:
-    """Return a receipt for the progress of a key's permanent destruction (shredding), and this module's signature.
+    """Return a signed receipt that states how far a key's permanent destruction (shredding) has progressed.
 
-    Raises UnknownOperator, NotPermitted or SignatureError if the caller may not request receipts. Raises RecordError if
-    the record cannot be decrypted or is outdated. Raises NotShredded if the key is not marked for shredding, or if an
-    old copy of this module's state file might still be decryptable.
+    Raises:
+        UnknownOperator, NotPermitted, SignatureError: the caller may not request receipts.
+        RecordError: the key's record cannot be decrypted or is outdated.
+        NotShredded: the key is not marked for shredding, or an old copy of this module's state file might still be
+            decryptable. The key could be recovered from such a copy.
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
@@ -189,9 +195,12 @@ def attest_that_key_may_be_destroyed(module: SecurityModule, head: bytes, now: i
 def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, now: int) -> KeyTransaction:
     """Return the transaction that deletes or shreds a key on its scheduled date, or removes its expired material.
 
-    Raises EndNotDue if that date has not been reached. Raises NotAgreed unless a second module has confirmed that it
-    has. Raises RecordError if the record is outdated, is incomplete or cannot be decrypted. Also raises FormatError,
-    SignatureError and NoDomain.
+    Raises:
+        EndNotDue: the date has not been reached.
+        NotAgreed: no second module has confirmed that the date has been reached.
+        RecordError: the key's record is outdated, is incomplete or cannot be decrypted.
+        FormatError, SignatureError: the second module's confirmation is invalid.
+        NoDomain: the module has not joined a domain.
     """
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state

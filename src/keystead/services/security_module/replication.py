@@ -35,18 +35,18 @@ class TrustedRegionSource(Protocol):
         """Return the newest known state of the trusted domain in ``region``; None if there is none."""
 
     def is_known_to_exclude(self, region: Region) -> bool:
-        """Whether the configuration is loaded and lists no trusted domain for the region."""
+        """Whether the module's list of trusted regions has been loaded and does not include ``region``."""
 
 
 class NoTrustedRegions:
-    """The ``TrustedRegions`` of a module that has no other regions."""
+    """The ``TrustedRegionDirectory`` of a module that has no other regions."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None, because no partner domains are configured."""
         return None
 
     def is_known_to_exclude(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
-        """Return False: without a loaded configuration, no region is known to be untrusted."""
+        """Return False, because there is no list of trusted regions to check against."""
         return False
 
 
@@ -75,10 +75,10 @@ class ModuleReplicationMessenger:
         return self._partners.is_known_to_exclude(region)
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
-        """Return a signed message with the key's shared state for another region.
+        """Build and sign a message that sends a multi-Region key's shared properties to the region ``to``.
 
-        Includes the key material, sealed to the members of that domain, if the region gets a new replica. Raises
-        NotPinned, RecordError, ServiceError.
+        If that region gets a new replica, the message includes the key material, encrypted to the region's modules.
+        Raises NotPinned if the region is not configured as trusted. Also raises RecordError and ServiceError.
         """
         partner, identity, metadata = self._get_trusted_domain(to), self._identity(), key.metadata
         shared_state, related = get_shared_properties(metadata), metadata.multi_region
@@ -115,7 +115,7 @@ class ModuleReplicationMessenger:
     def read_contents(self, message: bytes, region: Region) -> MessageContents:
         """Verify a replication message for this region, and return its contents.
 
-        See ``ReplicationMessenger.read_contents`` for the exceptions.
+        See ``ReplicationMessenger.read_message_contents`` for the exceptions.
         """
         return self._verify_message(message, region)[1]
 

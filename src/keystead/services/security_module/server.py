@@ -32,7 +32,7 @@ class ModuleHandler(ChannelHandler):
         channel.send(messages.encode_reply(UNSOLICITED_CALL_NUMBER, self._connection.greeting))
 
     def on_channel_message(self, message: Buffer) -> None:
-        """Respond to a control message or a frame. A failed disk write halts the module."""
+        """Respond to a control message or an encrypted batch of requests. A failed disk write halts the module."""
         channel = self._channel
         if channel is None:
             return
@@ -88,7 +88,7 @@ class ModuleHandler(ChannelHandler):
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
-            raise MayNotRewrap("the sender is not allowed to rewrap key records (permission 'carry')")
+            raise MayNotRewrap("only coordinators (operators with the 'carry' permission) may rewrap key records")
         return (
             module.rewrapping.rewrap_records(content, module.executor.request_count)
             if kind == REWRAP_FRAME_TYPE

@@ -29,7 +29,7 @@ class DomainKeys:
 
     @property
     def newest(self) -> DomainKeyId:
-        """The domain key that new objects are sealed under; raises NoDomain."""
+        """The ID of the domain key that encrypts all new data; raises NoDomain."""
         if self._newest is None:
             raise NoDomain("the domain has no domain key yet, or the module is not a member")
         return self._newest
@@ -37,9 +37,9 @@ class DomainKeys:
     def replace_keys(
         self, keys: Mapping[DomainKeyId, LongTermKey], newest: DomainKeyId | None, retired: AbstractSet[DomainKeyId]
     ) -> None:
-        """Replace the domain keys. Retired keys are rejected from now on.
+        """Replace the domain keys with ``keys``. Those listed in ``retired`` can no longer be used.
 
-        The keys are not copied: the caller wipes them after the next replacement.
+        This object stores references, not copies. The caller must wipe ``keys`` once a later call has replaced them.
         """
         self._keys = {key: secret for key, secret in keys.items() if key not in retired}
         self._newest = newest
@@ -86,7 +86,7 @@ class DomainKeys:
             wipe(content)
 
     def decrypt_sealed_object(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
-        """Return the content of a sealed object; raises FormatError, SealError, RetiredKey."""
+        """Decrypt data that ``seal`` encrypted under a domain key; raises FormatError, SealError, RetiredKey."""
         envelope = Envelope.decode(encoded, sealed_class)
         key = self.get_key_for_derivation(envelope.domain_key)
         return decrypt_secret(key, sealed_class.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))

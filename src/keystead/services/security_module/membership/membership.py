@@ -50,7 +50,7 @@ from keystead.services.security_module.state.store import DomainKeyRetirement, M
 class Membership:
     """The domain token that this module has installed, and its domain keys. Owned by the event loop.
 
-    A module joins a domain by calling ``install_founding_document``.
+    A module joins a domain by calling ``install_genesis_document``.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Membership:
 
     @property
     def installed_domain(self) -> tokens.InstalledDomain:
-        """The installed domain; raises NoDomain."""
+        """The current state and keys of the module's domain; raises NoDomain if the module has not joined one."""
         return self._require_domain()[1]
 
     @property
@@ -89,9 +89,9 @@ class Membership:
 
     @property
     def pending_or_current_domain_token(self) -> bytes:
-        """The domain token that this module has committed to installing next; if there is none, the current one.
+        """The next domain token if this module has promised to install one, or else the current domain token.
 
-        Raises NoDomain if the module has not joined a domain, and PromiseMissing if it has neither token.
+        Raises NoDomain if the module has not joined a domain, and PromiseMissing if neither token exists.
         """
         record = self._require_domain()[0]
         token = record.promised_token or record.token
@@ -166,9 +166,9 @@ class Membership:
     def promise_to_install_domain_token(
         self, token: bytes, abandonment_proof: ProofOfAbandonedDomainToken | None, now: int
     ) -> bytes:
-        """Return this module's signed promise to install this domain token next, and no other.
+        """Sign and return a promise to install only this token as the next version of the domain.
 
-        The promise is on disk before it is returned. Errors of ``make_promise_to_install_domain_token`` pass through.
+        The promise is written to disk first. Errors from ``make_promise_to_install_domain_token`` propagate.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -179,10 +179,9 @@ class Membership:
         return signed
 
     def consent_to_abandon_domain_token(self, approved: bytes, now: int) -> bytes:
-        """Return a signed confirmation that this module will not install a domain token that a quorum has abandoned.
+        """Agree to a quorum's request to abandon (cancel) a pending domain token, and return the signed consent.
 
-        The specification calls this confirmation a *release*. It is on disk before it is returned. Errors of
-        ``make_consent_to_abandon_domain_token`` pass through.
+        The consent is written to disk first. Errors from ``make_consent_to_abandon_domain_token`` propagate.
         """
         record, current = self._require_domain()
         updated, signed = make_consent_to_abandon_domain_token(self._state_store, record, current, approved, now)
@@ -190,10 +189,9 @@ class Membership:
         return signed
 
     def propose_sealing_key(self, dropping: bytes) -> bytes:
-        """Return a new public key for receiving the domain keys in the next change, signed by this module.
+        """Generate this module's next key pair for receiving domain keys, and return the signed public key.
 
-        The specification calls this an *offer*. The private key is on disk before the public key is returned. Errors
-        from ``propose_key_for_receiving_domain_keys`` propagate.
+        The private key is written to disk first. Errors from ``make_sealing_key_proposal`` propagate.
         """
         record, current = self._require_domain()
         updated, key = make_sealing_key_proposal(self._state_store, record, current, dropping, self._randomness)
@@ -206,12 +204,12 @@ class Membership:
     ) -> tokens.InstalledDomain:
         """Verify and install the next domain token, and return the domain's new state and keys.
 
-        ``promises`` must contain every required member's signed commitment to this token. If the token is encrypted to
-        the new key from ``propose_sealing_key``, the module destroys its previous private key.
+        ``promises`` must contain every required member's promise to install the token. If the token uses the new key
+        from ``propose_sealing_key``, the module destroys its previous private key.
 
-        Raises PromiseBroken if this module has committed to a different token. Errors from checking the token and the
-        promises, and from ``require_domain_token_not_abandoned`` and ``open_domain_keys``, propagate. After an error,
-        nothing has changed.
+        Raises PromiseBroken if this module promised to install a different token, and another Refusal if the token or
+        the promises are invalid. Also propagates errors from ``require_domain_token_not_abandoned`` and
+        ``decrypt_domain_keys``. A failed call changes nothing.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -258,7 +256,7 @@ class Membership:
     def receive_domain_keys_from_member(self, imported_random_key: bytes) -> tokens.InstalledDomain:
         """Decrypt the domain keys with the secret that another member sent, and return the domain's state and keys.
 
-        Raises NotAMember if this module is not a member. Errors from ``open_domain_keys`` propagate. After an error,
+        Raises NotAMember if this module is not a member. Errors from ``decrypt_domain_keys`` propagate. After an error,
         nothing has changed.
         """
         record, current = self._require_domain()
@@ -271,18 +269,20 @@ class Membership:
         return self._install(installed)
 
     def confirm_installed_domain_token(self) -> bytes:
-        """Return a signed statement that this module has installed the current token."""
+        """Return a signed statement of which domain token this module has installed."""
         current, identity = self.installed_domain, self._state_store.identity
         return release.INSTALL_CONFIRMATION_CODEC.encode(
             release.confirm_domain_token_is_installed(current.state.domain, current.hash, identity.id, identity.signing)
         )
 
     def attest_sealing_key_destruction(self) -> bytes:
-        """Return a signed statement that this module's previous sealing (decryption) keys are destroyed.
+        """Return a signed statement that this module has destroyed its previous private sealing keys.
 
-        A module that was removed from the domain destroys its current sealing key first. Raises StillMember for an
-        active member, which destroys its key when it installs a token. Raises NotShredded while another module may
-        still hold a root secret that opens an old copy of the key.
+        A module that was removed from the domain first destroys its current key too.
+
+        Raises:
+            StillMember: the module is an active member. It destroys an old key when it switches to a new one.
+            NotShredded: another module may still hold the root secret that decrypts an old copy of the key.
         """
         record, current = self._require_domain()
         state, identity = current.state, self._state_store.identity
@@ -366,7 +366,9 @@ class Membership:
         # Stops an attacker from listing this module's id with a public key of their own, to receive the domain keys
         # that are meant for this module.
         if member is None or member.sealing != identity.encode_public_sealing_key(identity.sealing):
-            raise errors.NotAMember("the domain does not list the module with its current keys")
+            raise errors.NotAMember(
+                "this module is not a member of the domain, or is listed with a different public key"
+            )
 
 
 def _record_when_domain_keys_were_retired(

@@ -45,7 +45,7 @@ def make_promise_to_install_domain_token(
     """Sign a promise to install this domain token and no other.
 
     Returns the updated membership record and the promise. A repeated call returns the same promise. Errors from
-    checking the token and from ``open_domain_keys`` propagate.
+    checking the token and from ``decrypt_domain_keys`` propagate.
 
     Raises:
         PromiseBroken: the module promised another token, and ``abandonment_proof`` does not show that it was cancelled.
@@ -77,7 +77,7 @@ def make_promise_to_install_domain_token(
 
 
 def get_hash_of_pending_domain_token(record: MembershipRecord) -> bytes | None:
-    """Return the hash of the token that the module has promised to install; None if there is none."""
+    """Return the hash of the next domain token, if the module has promised to install one; otherwise None."""
     return promise.PROMISE_TO_INSTALL_CODEC.decode(record.promised).successor if record.promised else None
 
 
@@ -107,13 +107,15 @@ def make_consent_to_abandon_domain_token(
 def make_sealing_key_proposal(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, dropping: bytes, randomness: Randomness
 ) -> tuple[MembershipRecord, RecipientKey | None]:
-    """Propose a new key pair with which this module will receive domain keys.
+    """Generate this module's next key pair for receiving domain keys, and sign its public key.
 
-    Returns the updated membership record, and the private key if it is new. The argument ``dropping`` is the ID of the
-    domain key that the next change destroys, or empty if there is none.
+    ``dropping`` is the ID of the domain key that will be dropped when the new pair takes effect, or empty.
 
-    Raises NotAMember if the module is not in the domain. Raises PromiseBroken if a pending change may still need a key
-    that the module proposed earlier.
+    Returns the updated membership record and the private key. A repeated call returns None instead of the key.
+
+    Raises:
+        NotAMember: the module is not in the domain.
+        PromiseBroken: a pending change to the domain may still need the key that the module proposed earlier.
     """
     identity = state_store.identity
     member = current.state.find_member(identity.id)
@@ -148,13 +150,13 @@ def make_sealing_key_proposal(
 def require_domain_token_not_abandoned(
     record: MembershipRecord, current: InstalledDomain, successor: VerifiedDomainToken, statement: bytes
 ) -> None:
-    """Raise Abandoned if a quorum has cancelled this domain token, so that the module must not install it.
+    """Raise Abandoned if a quorum has abandoned (cancelled) this domain token.
 
-    This stops a compromised coordinator from installing both a cancelled token and its replacement.
+    This stops a compromised coordinator from installing both an abandoned token and its replacement.
 
-    A cancellation can fail. The token is therefore still allowed if this module has only agreed to the cancellation,
-    without proof that it succeeded, and ``statement`` proves that another member has installed the token. Raises
-    SignatureError or FormatError if ``statement`` is invalid.
+    An attempt to abandon a token fails if a member has already installed it. ``statement`` is such a member's signed
+    confirmation. It overrides this module's own consent to abandon the token, but not a proof that the attempt
+    succeeded. Raises SignatureError or FormatError if ``statement`` is invalid.
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
@@ -173,9 +175,9 @@ def require_no_conflicting_promise(record: MembershipRecord, successor: Verified
 
 
 def select_sealing_key(state_store: StateStore, successor: VerifiedDomainToken) -> RecipientKey | None:
-    """Return the private key with which this module can decrypt the domain keys in a domain token.
+    """Return this module's current or proposed private key, whichever the domain token is encrypted to.
 
-    Returns None if the token does not list this module. Raises OfferMissing if the module does not have that key.
+    Returns None if the token does not list this module. Raises OfferMissing if neither key matches.
     """
     member = successor.state.find_member(state_store.identity.id)
     if member is None:
@@ -206,9 +208,9 @@ def _find_consents_to_abandon_token(record: MembershipRecord, token_hash: bytes)
 def _withdraw_promise_for_abandoned_token(
     record: MembershipRecord, current: InstalledDomain, abandonment_proof: ProofOfAbandonedDomainToken | None
 ) -> MembershipRecord:
-    """Withdraw the module's promise to install a domain token, if that token is proven to be abandoned.
+    """Free the module from its promise to install a domain token, given proof that a quorum abandoned the token.
 
-    Raises PromiseBroken if the module is still bound by a promise.
+    Raises PromiseBroken if the module has made such a promise and the proof is missing or for another token.
     """
     before = get_hash_of_pending_domain_token(record)
     if abandonment_proof is not None:

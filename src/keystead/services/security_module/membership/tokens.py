@@ -67,11 +67,11 @@ def open_domain_keys(
 ) -> Mapping[DomainKeyId, LongTermKey]:
     """Verify a domain token's MAC and key commitments, and return the decrypted domain keys. Changes no state.
 
-    ``sealing`` is the module's private key. It decrypts the secret that the token contains for this module, and that
-    secret decrypts the domain keys. The token has no such secret for a new member, which instead passes the secret from
-    another member as ``imported_random_key``. ``device`` is the module's HSM, if it keeps its domain keys in one.
+    The domain keys are encrypted under a random key, which the token encrypts separately for each member.
+    ``private_key`` decrypts this module's copy. A new member has no copy in the token, and passes the one that another
+    member sent as ``imported_random_key``. ``device`` is the module's HSM, if it keeps its domain keys in one.
 
-    Raises NotAMember if there is no secret for this module. Also raises SealError, SignatureError, FormatError and
+    Raises NotAMember if there is no copy for this module. Also raises SealError, SignatureError, FormatError and
     DeviceUnavailable.
     """
     state = successor.state
@@ -182,7 +182,7 @@ def issue_token(
     """Build the domain token for an approved change request, without installing it.
 
     The new token is verified like a received one. Raises NotExportable if this module cannot give the domain keys to
-    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and
+    every recipient, and DeviceUnavailable. Errors of ``succession.verify_change_request`` and
     ``succession.verify_next_domain_token`` pass through.
     """
     approved = change_request.APPROVED_REQUEST_CODEC.decode(encoded_request)

@@ -98,7 +98,10 @@ class _KeyIndex:
 def _collect_keys_and_contexts(
     opened: RequestWithDecryptedKeys | WorkItemResult, outcome: WorkItemResult, body: bytes, index: _KeyIndex
 ) -> tuple[tuple[int, ...], tuple[Mapping[str, str], ...]]:
-    """Return the indexes of the keys that a request used or created, and the used keys' encryption contexts."""
+    """Add the keys that a request used or created to ``index``, and return their positions in it.
+
+    Also returns the encryption context for each key that was used.
+    """
     named = _get_keys_named_in_request(opened, outcome.code) if isinstance(opened, RequestWithDecryptedKeys) else ()
     indexes = [index.add_key(key) for key in named]
     contexts = [_get_encryption_context(opened, number, body) for number in range(len(named))]  # type: ignore[arg-type]  # has keys

@@ -43,7 +43,10 @@ class PendingKeyUpdateQueue:
                 self._changes.popitem(last=False)
 
     def read_after(self, number: int) -> tuple[tuple[KeyTransaction, ...], int]:
-        """Return a page of the changes after this sequence number, oldest first, and the number of the last one."""
+        """Return a page of the queued key updates that follow sequence number ``number``, oldest first.
+
+        Also returns the sequence number at which the page ends.
+        """
         found = [
             (sequence_number, change) for sequence_number, change in self._changes.values() if sequence_number > number
         ][:_MAX_CHANGES_PER_RESPONSE]

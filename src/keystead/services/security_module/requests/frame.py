@@ -85,12 +85,10 @@ BATCH_TIMEOUT_SECONDS: Final = 0.05
 def apply_step_to_each_item(
     stage: Callable[[T], U], items: Sequence[T | E], final_type: type[E], on_error: Callable[[int, Exception], E]
 ) -> list[U | E]:
-    """Apply a stage to each item, and return the results.
+    """Call ``stage`` on each item, and return the results.
 
-    Items that are already of the type ``final_type`` pass through.
-
-    ``on_error`` turns an exception of the item at an index into its final result. All items finish one stage before any
-    starts the next, which is faster than processing them one by one.
+    Items of the type ``final_type`` are finished, and pass through unchanged. If ``stage`` raises, the item's result is
+    ``on_error(index, error)``. Running all items through one stage at a time is faster than finishing them one by one.
     """
     results: list[U | E] = []
     for item in items:
@@ -169,11 +167,11 @@ class RequestExecutor:
 
     @property
     def cache_sizes_in_bytes(self) -> dict[str, int]:
-        """The size of each cache."""
+        """The sizes of the key record cache and the policy cache, by cache name."""
         return {"records": self._cache.cached_bytes, "policies": self._authorizer.cached_bytes}
 
     def set_domain_state(self, domain: DomainState) -> None:
-        """Use this domain from now on, and drop cached keys."""
+        """Switch to a new domain state, and clear the cache of decrypted key records."""
         self._domain = domain
         self._cache.clear()
 
@@ -263,7 +261,7 @@ class RequestExecutor:
         return self._domain
 
     def _log_refusals(self) -> None:
-        """Log the frame's rejected requests, with one line per error type and reason instead of one per request."""
+        """Log the requests rejected since the last call, with one line for each error type and reason."""
         for (kind, reason), count in self._unlogged_refusals.items():
             if kind == RecordError.__name__:
                 self.tampered_record_count, self.last_tamper_reason = self.tampered_record_count + count, reason
@@ -284,9 +282,10 @@ class RequestExecutor:
         batches: list[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]],
         is_time_up: Callable[[float], bool],
     ) -> WorkItemResult:
-        """Execute a request and encode its response at once, which wipes its secrets before the next one runs.
+        """Execute a request, and return its encoded response.
 
-        If the request is a batch, it is appended to ``batches`` with the results of its items.
+        Encoding wipes the result's secrets, so it is done before the next request runs. A batch request is also
+        appended to ``batches``, with the results of its items.
         """
         result = authorize_and_execute_request(request, now, self._state, self._dependencies, is_time_up)
         if result.uses:

@@ -46,7 +46,10 @@ class NewMaterialGuard:
                 self._confirmed.popitem(last=False)
 
     def needs_confirmation(self, operation: str, key: VerifiedKeyRecord, now: int) -> bool:
-        """Whether the result of an operation on this key could depend on material that a failover may still discard."""
+        """Whether an operation must wait for a front end to confirm that the key's new material is committed.
+
+        That is the case if the result would depend on material that a database failover could still discard.
+        """
         metadata = key.metadata
         if not _has_new_material(metadata, now) or operation in _DECRYPT_AND_VERIFY_OPERATIONS:
             return False

@@ -75,10 +75,10 @@ class RollbackGuard:
 
 
 def _estimate_change_time(metadata: KeyMetadata) -> int:
-    """Return roughly when the key last changed.
+    """Estimate when the key last changed, from the newest timestamp in its metadata.
 
-    The metadata lists the authentication proofs of recent changes. Each expires within minutes of its change, so its
-    expiry time serves as an estimate.
+    The timestamps include the expiry times of the requests that recently changed the key. A request expires within
+    minutes, so these are close enough.
     """
     return max(
         metadata.used,
@@ -161,10 +161,10 @@ class KeyRecordsForRequests:
         return tuple([self.decrypt_record(index) for index in indexes])
 
     def decrypt_records_for_listing(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
-        """Decrypt the key records for one page of a List operation, tolerating recently outdated ones.
+        """Decrypt the key records for one page of a List operation, even if some were replaced seconds ago.
 
-        If outdated records were rejected, a listing could never succeed while keys change constantly. The results are
-        not shared with other requests in the same message, which need the newest state of each key. Raises RecordError.
+        Otherwise a listing could never succeed while keys change constantly. The results are not reused for other
+        requests, which need the newest state of each key. Raises RecordError.
         """
         keys = tuple([self._cache.open(self._records[index]) for index in indexes])
         for key in keys:
@@ -173,7 +173,10 @@ class KeyRecordsForRequests:
         return keys
 
     def track_committed_records(self, material_guard: NewMaterialGuard) -> None:
-        """Track the newest material and the generation of key records that a front end reports as committed."""
+        """Handle a front end's report that the database has committed these key records.
+
+        Afterwards, older records of these keys are rejected, and their newest material may be used.
+        """
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
                 metadata = self._cache.open(record).metadata
@@ -181,9 +184,9 @@ class KeyRecordsForRequests:
                 material_guard.confirm(metadata, self._now)
 
     def decrypt_record(self, index: int) -> VerifiedKeyRecord:
-        """Decrypt the key record at position ``index`` in the front end's message; raises RecordError.
+        """Decrypt the key record at position ``index``, and check that it is not outdated.
 
-        ``RollbackGuard.check`` rejects the record if the module has seen a newer one for the same key.
+        Raises RecordError if it does not decrypt. Errors from ``RollbackGuard.check`` propagate.
         """
         key = self._opened.get(index)
         if key is None:

@@ -32,8 +32,9 @@ class RecordRewrapper:
     def rewrap_records(self, content: Buffer, served: int) -> bytearray:
         """Rewrap the key records in one message from the coordinator, and return the response.
 
-        The argument ``served`` is the number of customer requests since the process started. The response reports the
-        increase, so that the coordinator can slow down while the module is busy. Raises FormatError, NoDomain.
+        ``served`` is the number of customer requests since the process started. The response reports how many of them
+        arrived since the previous call, so that the coordinator can slow down while the module is busy. Raises
+        FormatError, NoDomain.
         """
         newest = self._vault.newest_domain_key
         opened = apply_step_to_each_item(

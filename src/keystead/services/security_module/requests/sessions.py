@@ -58,7 +58,7 @@ def encode_session_token_plaintext(session_key: Buffer, claims: SessionClaims) -
 
 
 def unpack_claims(packed: Buffer) -> SessionClaims:
-    """Decode the claims from a decrypted session token, skipping the session key at its start; raises FormatError."""
+    """Return the session's owner and lifetime from a decrypted session token; raises FormatError."""
     return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_BYTES:]))
 
 
@@ -84,7 +84,7 @@ class SessionManager:
         self._opened: dict[bytes, OpenedSession] = {}
 
     def set_domain_state(self, state: DomainState) -> None:
-        """Use this domain from now on, and drop cached sessions."""
+        """Switch to a new domain state, and clear the session cache."""
         self._state = state
         self._vouch_operators = frozenset(state.get_operators_with(Permission.VOUCH))
         self._opened.clear()
@@ -115,16 +115,17 @@ class SessionManager:
         return opened
 
     def open_authentication_session(self, token: bytes, now: int) -> Mac:
-        """Decrypt an authentication service's session token, and return the HMAC object for that session.
+        """Return the HMAC object that verifies which requests an authentication service has authenticated.
 
-        The service attaches a MAC to each request that it has authenticated, and the HMAC object verifies these MACs.
-        Raises UnknownVoucher if the session is invalid, or if the domain does not allow the service to authenticate
-        requests.
+        ``token`` is that service's encrypted session token. Raises UnknownVoucher if the token is invalid or has
+        expired, or if the domain does not allow the service to authenticate requests.
         """
         try:
             opened = self.open(token, now)
         except (FormatError, SealError):
-            raise UnknownVoucher("the authentication service's session token cannot be decrypted") from None
+            raise UnknownVoucher(
+                "cannot decrypt the session token that was issued to the authentication service"
+            ) from None
         # Limits how long a stolen session key can be used to forge authenticated requests.
         if opened.owner.expires <= now:
             raise UnknownVoucher("the authentication service's session has expired")

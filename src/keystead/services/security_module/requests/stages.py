@@ -70,11 +70,10 @@ class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
 def verify_request_authentication(
     item: EncodedWorkItem, voucher: Mac | Refusal, audience: OperatorId, now: int
 ) -> AuthenticatedRequest:
-    """Verify the MAC with which the authentication service confirmed that the client signed this request.
+    """Verify the authentication service's MAC, which confirms that the client signed this request.
 
-    The argument ``voucher`` is the HMAC object of the authentication service's session. If that session was rejected,
-    the argument is the exception, which is raised here. ``audience`` is the ID of the service that sent the request to
-    this module. Raises UnknownVoucher, ProofError, FormatError.
+    ``voucher`` is the HMAC object to verify with, or an exception to raise if none could be obtained. ``audience`` is
+    the ID of the service that sent the request to this module. Raises UnknownVoucher, ProofError, FormatError.
     """
     if isinstance(voucher, Refusal):
         raise voucher
@@ -154,9 +153,9 @@ def load_keys(
 ) -> RequestWithDecryptedKeys:
     """Decrypt the key records that the request needs.
 
-    Recently outdated records are accepted only for List operations. Raises ServiceError with
-    UNCONFIRMED_MATERIAL_ERROR_CODE if there is a ``material_guard`` and it withholds a key's material. Errors from
-    ``KeyRecordsForRequests.decrypt_records`` propagate.
+    Only List operations tolerate a record that was replaced seconds ago. If ``material_guard`` reports that a key's new
+    material may not be stored durably yet, raises ServiceError with UNCONFIRMED_MATERIAL_ERROR_CODE. Errors from
+    ``KeyRecordDecryptor.decrypt_records`` propagate.
     """
     item = decoded.item
     try:
@@ -237,10 +236,10 @@ def authorize_and_execute_request(
     dependencies: RequestDependencies,
     is_time_up: Callable[[float], bool],
 ) -> OperationResult:
-    """Check the policies, the key state and that the right keys were supplied, then execute the operation.
+    """Check that the key records match the request, check policies and key states, and execute the operation.
 
-    A batch is executed only as far as time allows. Raises FormatError for a batch that is already finished. Also raises
-    ServiceError, RecordError, ProofReplayed and KeyStoreRequired.
+    A batch stops early once ``is_time_up`` returns true. Raises FormatError for a batch that is already finished. Also
+    raises ServiceError, RecordError, ProofReplayed and KeyStoreRequired.
     """
     part = UNLIMITED_TIME_SLICE
     if opened.operation.name in BATCH_OPERATIONS:

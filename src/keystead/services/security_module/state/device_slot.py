@@ -33,7 +33,7 @@ class RootSecretsInHsm:
         return not self._pending_deletions
 
     def load_secrets(self) -> Mapping[int, HsmKeyHandle]:
-        """Return the secrets by generation; raises DeviceUnavailable."""
+        """Return ``{generation: handle}`` for the root secrets in the HSM; raises DeviceUnavailable."""
         return self._device.list_root_secrets()
 
     def create_new_root_secret(self, after: int) -> HsmKeyHandle:

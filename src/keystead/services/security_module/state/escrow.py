@@ -40,7 +40,7 @@ class RootSecretEscrow:
         self._secrets: dict[bytes, Secret] = {}
 
     def store(self, slot: bytes, content: Secret) -> None:
-        """Store another module's root secrets, and wipe its previous ones.
+        """Store another module's root secrets, and wipe any that the same module stored earlier.
 
         Raises FormatError if secrets are already stored for the maximum number of modules.
         """
@@ -168,7 +168,7 @@ class EscrowClient(ChannelHandler):
         self.synchronize()
 
     def on_channel_close(self) -> None:
-        """Record that it is no longer known which root secrets the other module holds; it may still be running."""
+        """Mark the peer's copy of the root secrets as unknown, because the peer may still be running."""
         if self._channel is not None:
             self._channel = None
             self._slot.record_revision_held_by_peer(self._escrow)

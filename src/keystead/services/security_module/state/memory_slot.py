@@ -59,7 +59,7 @@ class RootSecretsInMemory:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the module can start. A new module must wait until another module holds a copy of its root secret."""
+        """Whether the module has its root secret and can start. A new module must also have copied it to a peer."""
         return self.can_decrypt_state_file and (self._current_generation > 0 or self._is_held_by_another_module)
 
     @property
@@ -93,7 +93,7 @@ class RootSecretsInMemory:
     def destroy(self, generation: int) -> None:
         """Wipe a root secret from this module's memory.
 
-        Other modules delete their copies when they receive the next update; see ``is_erasure_complete``.
+        Other modules delete their copies when they receive the new list of secrets; see ``are_old_secrets_erased``.
         """
         self._secrets.pop(generation).wipe()
         if generation == self._current_generation:
@@ -118,9 +118,9 @@ class RootSecretsInMemory:
         return content
 
     def restore(self, content: Secret) -> None:
-        """Restore the current root secret from ``content``, the list of root secrets that another module returned.
+        """Recover the state file's root secret from ``content``, the copy that a peer module returned.
 
-        Does nothing if the list lacks the current secret.
+        Does nothing if none of the secrets in ``content`` decrypts the file.
         """
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
             generation = int.from_bytes(content.view[start : start + SECRET_VERSION_NUMBER_BYTES], "big")
@@ -132,10 +132,10 @@ class RootSecretsInMemory:
                 self._generate_next_secret()
 
     def record_revision_held_by_peer(self, escrow: str, revision: int = _UNKNOWN_SECRETS_REVISION) -> None:
-        """Record which revision of this module's root secrets a peer module holds.
+        """Store the revision number of a peer module's copy of this module's root secrets.
 
-        Omit ``revision`` if it is unknown. The peer is then assumed to hold every secret that it ever received, so none
-        of them counts as erased.
+        Omit ``revision`` if it is unknown. The peer may then still have old secrets, so ``are_old_secrets_erased`` is
+        false.
         """
         self._escrows[escrow] = revision
         self.on_change()

@@ -54,7 +54,7 @@ def _decrypt_file(content: bytes, root: LongTermKey | None) -> Secret:
 
 @contextmanager
 def _translate_write_errors() -> Iterator[None]:
-    """Report a failed disk write that left the old file unchanged as the error ``NotKept``."""
+    """Convert FileUnchanged, a failed write that left the old file intact, to ``NotKept``."""
     try:
         yield
     except FileUnchanged as error:
@@ -118,8 +118,12 @@ class ModuleFile:
     def save_under_new_root_secret(self, content: Buffer) -> None:
         """Write the state file under a new root secret (its encryption key), and destroy the previous secret.
 
-        Nothing has changed if the write fails (``NotKept``), if no other module holds a copy of the new secret
-        (``NoKeeper``), or if the HSM fails (``DeviceUnavailable``).
+        The following errors leave the file and the secret unchanged.
+
+        Raises:
+            NotKept: the write failed.
+            NoKeeper: root secrets are kept in memory, and no other module has a copy of the new one yet.
+            DeviceUnavailable: the HSM failed.
         """
         before, root = self._generation, self._root
         with _translate_write_errors(), mark_durable_write(DurableWriteKind.SLOT_PREPARATION):

@@ -1,8 +1,9 @@
 """Storage of the root secret of a module's file. The specification calls this storage a *root slot*.
 
-The root secret encrypts the file with the module's private keys. ``ModuleFile.save_under_new_root_secret`` replaces the
-secret with the next *generation*. Once the previous secret is destroyed, old copies of the file cannot be opened. How
-reliable the destruction is depends on the kind of storage (L4). Two generations exist only during a replacement.
+The root secret encrypts the file with the module's private keys. ``EncryptedStateFile.save_under_new_root_secret``
+replaces the secret with the next *generation*. Once the previous secret is destroyed, old copies of the file cannot be
+opened. How reliable the destruction is depends on the kind of storage (L4). Two generations exist only during a
+replacement.
 """
 
 from collections.abc import Iterator, Mapping
@@ -39,7 +40,7 @@ class RootSecretStorage(Protocol):
 
     @property
     def is_erasure_complete(self) -> bool:
-        """Whether every root secret that this module has destroyed is also gone from all other processes."""
+        """Whether all copies of the destroyed root secrets are gone, including any in other modules or in an HSM."""
 
     def load_secrets(self) -> Mapping[int, LongTermKey]:
         """Return the root secrets by generation number; raises OperatorError if their storage is damaged."""
@@ -47,7 +48,7 @@ class RootSecretStorage(Protocol):
     def create_new_root_secret(self, after: int) -> LongTermKey:
         """Create root secret number ``after + 1``, store it durably, and return it.
 
-        The previous secret remains. After an error, nothing has changed.
+        The previous secret stays in storage until ``destroy`` is called. A failed call changes nothing.
 
         Raises:
             NoKeeper: no other module holds a copy, so the secret would not survive a restart.

@@ -29,6 +29,7 @@ _SEALING_KEY_OFFSET: Final = signatures.PRIVATE_KEY_BYTES
 _PROPOSED_SEALING_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
 _MEMBERSHIP_OFFSET: Final = _PROPOSED_SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
 _EMPTY_PROPOSED_SEALING_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
+"""Stored instead of the proposed sealing key when there is none."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -141,7 +142,7 @@ class StateStore:
             )
 
     def save(self, record: MembershipRecord) -> None:
-        """Durably replace the module's record of its domain membership, leaving its keys unchanged."""
+        """Durably replace the membership record. The module's private keys are unchanged."""
         self._write(self.identity, self.offered_key, record)
 
     def save_proposed_sealing_key(self, offered: RecipientKey, record: MembershipRecord) -> None:
@@ -151,8 +152,9 @@ class StateStore:
     def replace_sealing_key(self, sealing: RecipientKey, record: MembershipRecord) -> None:
         """Replace the module's private decryption key and its root secret, and destroy the previous ones.
 
-        The root secret encrypts the state file, so old copies of that file cannot be decrypted afterwards. If no other
-        module holds a copy of the new root secret yet, this raises ``NoKeeper`` and changes nothing.
+        The root secret encrypts the state file, so old copies of that file cannot be decrypted afterwards. A module
+        that keeps root secrets in memory generates the next one in advance and copies it to a peer. Until it has done
+        so, this method raises ``NoKeeper`` and changes nothing.
         """
         before, offered = self.identity, self.offered_key
         self._write(replace(before, sealing=sealing), None, record, renewed=True)

@@ -51,8 +51,8 @@ class KeyHandoverToOwner(KeyHandoverService):
     def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
         """Encrypt a key's material so that it can be given to the key's owner; raises RecordError.
 
-        The result also contains the records to store for each key version. They include a copy of the ciphertext until
-        the owner confirms receipt.
+        Also returns a record to store for each key version. Each record includes a copy of the ciphertext, in case the
+        owner does not receive the response.
         """
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
@@ -81,9 +81,9 @@ class KeyHandoverToOwner(KeyHandoverService):
         return KeyMaterialForOwner(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
     def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
-        """Return Keystead's copy of the encrypted key material, so that the owner can download it again.
+        """Return the ciphertext from ``encrypt_material_for_owner`` again, so that the owner can retry a download.
 
-        Raises RecordError if that copy has been deleted.
+        Raises RecordError if the stored copy has been deleted.
         """
         versions = []
         for number in _list_version_numbers(key.metadata):
@@ -96,8 +96,8 @@ class KeyHandoverToOwner(KeyHandoverService):
     def discard_material_sent_to_owner(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
         """Delete Keystead's copy of the encrypted key material, after the owner has confirmed receipt.
 
-        Returns the new record for each key version, which contains only the secret that decrypts the owner's copy.
-        Raises RecordError.
+        Keystead retains only the secrets that decrypt the owner's copy. Returns the updated record for each key
+        version. Raises RecordError.
         """
         tokens = []
         for number in _list_version_numbers(key.metadata):
@@ -132,7 +132,7 @@ class KeyHandoverToOwner(KeyHandoverService):
         return tuple(tokens)
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Re-encrypt what Keystead stores for one version of a handed-over key, under the newest domain key.
+        """Re-encrypt a key version's stored secret, and any ciphertext stored with it, under the newest domain key.
 
         Raises RecordError.
         """

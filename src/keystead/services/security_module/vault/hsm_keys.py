@@ -38,14 +38,18 @@ class HsmKeys:
         self._open_keys: OrderedDict[CacheKey, tuple[AccountId, HsmKeyHandle]] = OrderedDict()
 
     def set_members(self, members: Iterable[ModuleId]) -> None:
-        """Set the modules whose HSMs get a wrapped copy of each key from now on, and close all key handles."""
+        """Set the list of modules that have an HSM, and close all key handles.
+
+        From now on, each generated or rewrapped key is wrapped for the HSMs of these modules.
+        """
         self._members = tuple(sorted(members))
         while self._open_keys:
             self._close(next(iter(self._open_keys)))
 
     def generate(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
-        """Generate a key version in the HSM, and return its wrapped copies, encrypted for storage.
+        """Generate a key version in the HSM, and return it in the form in which it is stored.
 
+        The key is wrapped once for each member's HSM, and these copies are then encrypted under the newest domain key.
         Raises DeviceUnavailable, NotExportable.
         """
         key = self._require_device().generate_key(metadata.key_id)
@@ -107,8 +111,8 @@ class HsmKeys:
             }
             if self._module not in wrapped:
                 raise NotInDevice(
-                    "the KMS key was created before this module joined, so the module's HSM has no copy of it: "
-                    "rotate the domain key to copy it"
+                    "this module's HSM does not have the KMS key, which was created before the module joined: "
+                    "rotate the domain key, which copies all KMS keys to new HSMs"
                 )
             opened = device.unwrap(wrapped[self._module], metadata.key_id)
             device.run_with_reconnect(opened.ensure_open)

@@ -19,7 +19,7 @@ class DomainKeySealer(Protocol):
         """Return the newest domain key's id, and the content sealed under it."""
 
     def decrypt_sealed_object(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
-        """Return the content of a sealed object; raises FormatError, SealError."""
+        """Decrypt data that ``seal`` encrypted under a domain key; raises FormatError, SealError."""
 
 
 class TokenSealer:

@@ -92,9 +92,10 @@ class _BatchEncryptor:
 
 
 class CipherForSuspendedKeys:
-    """Encrypts and decrypts the material of suspended keys: first under the owner's key, then under a domain key.
+    """Encrypts the material of suspended keys twice: under a suspension key, and then under a domain key.
 
-    The caller supplies the owner's key each time; it is never stored.
+    The suspension key is a symmetric key that only the owner's RSA key can unwrap. The caller supplies it each time; it
+    is never stored in plaintext.
     """
 
     def __init__(self, domain_keys: DomainKeys, randomness: Randomness) -> None:
@@ -103,7 +104,7 @@ class CipherForSuspendedKeys:
         self._randomness = randomness
 
     def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> KeyTokenChange:
-        """Encrypt a version's material under ``lock_key`` and then under the domain key; return the key token."""
+        """Encrypt a key version's material under ``suspension_key``, and the result under the newest domain key."""
         nonce = self._randomness.generate_bytes(NONCE_BYTES)
         sealed = seal(
             lock_key,
@@ -117,8 +118,8 @@ class CipherForSuspendedKeys:
     def open(self, key: VerifiedKeyRecord, version: int, lock_key: PreparedKey) -> Secret:
         """Decrypt the material of one version of a suspended key. The caller wipes the result.
 
-        The material is encrypted under the owner's key and then under the domain key. Raises RecordError if decryption
-        with the domain key fails, and SealError if ``lock_key`` is not the owner's key.
+        Raises RecordError if the domain key cannot decrypt the outer layer, and SealError if ``suspension_key`` cannot
+        decrypt the inner layer.
         """
         with self._outer_layer.open(key, version) as content:
             locked = bytes(content.view)
@@ -133,7 +134,7 @@ class CipherForSuspendedKeys:
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a suspended key's material under the newest domain key; raises RecordError.
 
-        The inner encryption under the owner's key is not touched.
+        The inner encryption under the suspension key is not touched.
         """
         return self._outer_layer.rewrap(key, version)
 
@@ -171,7 +172,7 @@ class DomainVault:
 
     @property
     def newest_domain_key(self) -> DomainKeyId:
-        """The domain key that new objects are sealed under; raises NoDomain."""
+        """The ID of the domain key that encrypts all new data; raises NoDomain."""
         return self._domain_keys.newest
 
     @property
@@ -327,8 +328,8 @@ class DomainVault:
     def decrypt_material(self, key: VerifiedKeyRecord, version: int) -> Secret:
         """Return the plaintext material of a key version, which the caller wipes.
 
-        Use this only to re-encrypt the material under another key. Raises RecordError if its key token is missing or
-        does not decrypt.
+        Use this only to re-encrypt the material under another key. Raises RecordError if the encrypted material is
+        missing or cannot be decrypted.
         """
         try:
             domain_key, nonce, sealed, aad = _parse_token(key, version, key.get_token(version))
@@ -345,7 +346,7 @@ class DomainVault:
     def seal_material(
         self, metadata: KeyMetadata, version: int, material: vault.PlaintextMaterial
     ) -> vault.NewEncryptedKeyMaterial:
-        """Encrypt a version's material under the newest domain key, and return the resulting key token."""
+        """Encrypt the material of a KMS key version under the newest domain key, for storage."""
         return vault.NewEncryptedKeyMaterial(
             self._seal_key_token(metadata, version, material.secret), material.id, material.public_key
         )
@@ -399,7 +400,7 @@ class DomainVault:
         return vault.SealedKeyMetadata(domain_key, sealed)
 
     def open_metadata(self, sealed: bytes) -> bytes:
-        """Return the metadata record; raises RecordError if it does not open."""
+        """Decrypt a key's metadata record; raises RecordError if decryption fails."""
         try:
             envelope = Envelope.decode(sealed, SealedContentType.KEY_HEAD)
             key = self._domain_keys.get_key_for_derivation(envelope.domain_key)
@@ -423,7 +424,7 @@ class DomainVault:
         )
 
     def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> vault.SuspendedMaterial:
-        """Seal the material of every version under a new key, wrapped for the owner's RSA key.
+        """Encrypt all material of a KMS key under a new symmetric key, and wrap that key with the owner's RSA key.
 
         Raises FormatError, RecordError.
         """
@@ -459,14 +460,14 @@ class DomainVault:
         return tuple(tokens)
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Re-encrypt key material that awaits rotation, so that it becomes this key version; raises RecordError."""
+        """Re-encrypt a key's pending material as version number ``version``, to rotate the key; raises RecordError."""
         return self._reencrypt_material_for_new_version(key, PENDING_VERSION_NUMBER, version)
 
     def _discard_nonces(self) -> None:
-        """Discard the nonces drawn in advance, before a freshly generated secret is encrypted.
+        """Discard the pre-generated nonces. Call this before encrypting a newly generated secret.
 
-        A clone of this process, such as a copied virtual machine, generates different secrets but has the same unused
-        nonces. Encrypting both secrets under one nonce would reuse a message key.
+        A clone of this process, such as a copied virtual machine, has the same unused nonces. Without this call, the
+        two processes would encrypt different secrets with the same key and nonce.
         """
         self._nonces.clear()
         self._nonces_per_draw = 1
@@ -539,9 +540,9 @@ class DomainVault:
     def _open_and_prepare_key(
         self, key: VerifiedKeyRecord, version: int, cache_key: tuple[bytes, bytes]
     ) -> PreparedKey:
-        """Decrypt a key version's material, and return it as an HMAC state for deriving encryption keys.
+        """Decrypt a key version's material, and return an HMAC object keyed with it, for deriving encryption keys.
 
-        The raw material passes through one reused buffer, which is wiped here.
+        The plaintext material is wiped before this method returns.
         """
         material = self._customer_key_view
         try:
@@ -565,7 +566,7 @@ class DomainVault:
     def _parse_and_cache_token(
         self, key: VerifiedKeyRecord, version: int, cache_key: tuple[bytes, bytes]
     ) -> KeyTokenParts:
-        """Parse a key token and cache the result, which contains no secret."""
+        """Parse a key version's encrypted material (its key token) without decrypting it, and cache the result."""
         token = _parse_token(key, version, cache_key[1])
         if len(self._tokens) >= MAX_CACHED_TOKENS:
             self._tokens.popitem(last=False)
@@ -576,7 +577,10 @@ class DomainVault:
 def parse_imported_material(
     spec: KeySpec, unwrapped: bytearray, check_rsa: Callable[[str, Buffer], None] = private_keys.validate_material
 ) -> bytearray:
-    """Return unwrapped bytes as material of this spec, in a buffer that the caller wipes; raises FormatError."""
+    """Validate key material that a customer imported, and convert it to the stored format for ``spec``.
+
+    The caller wipes the result. Raises FormatError if the material is invalid.
+    """
     if spec in private_keys.RSA_BITS:
         check_rsa(spec, unwrapped)
         material = private_keys.export_pkcs8(spec, unwrapped)
