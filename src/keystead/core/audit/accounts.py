@@ -17,7 +17,7 @@ from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
 
 MIN_FORMAT_LEVEL: Final = 3
-"""Lowest format level at which modules separate audit records by account."""
+"""Lowest format level at which modules separate audit records by account, as LookupEvents requires."""
 _ARN_ACCOUNT_INDEX: Final = 4
 _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
     {"AccessDeniedException", "LimitExceededException", "NotFoundException", "ThrottlingException"}
@@ -32,7 +32,7 @@ PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 _MAX_BYTES_PER_RECORD_GROUP: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
 _ACCOUNT_CHAIN_END_BYTES: Final = 60
-"""Approximate size of one account's entry in a CheckpointBlock."""
+"""Approximate size of one account's entry in a HashChainCheckpoint."""
 
 
 class AccountHashChainTracker:
@@ -46,7 +46,7 @@ class AccountHashChainTracker:
 
         ``version`` is the format version of the audit files. Version 1 has no separate hash chain for each account.
 
-        ``since`` has the same meaning as in CheckpointBlock.
+        ``since`` has the same meaning as in HashChainCheckpoint.
         """
         self.version: Final = version
         self.since: Final = since
@@ -54,14 +54,14 @@ class AccountHashChainTracker:
         self._pending_ends: dict[str, AccountHashChainHead] = {}
         """Chain ends that take effect once the last built block is written."""
         self._bytes_since_ends_block = inf
-        """Infinite until the first CheckpointBlock is written."""
+        """Infinite until the first HashChainCheckpoint is written."""
 
     def get_chain_head(self, account: str) -> AccountHashChainHead:
         """Return the newest position in an account's hash chain."""
         return self.ends.get(account, blocks.HEAD_OF_EMPTY_HASH_CHAIN)
 
     def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.RecordsByAccountBlock:
-        """Return the block to write for the audit records of one frame (a message with one or more requests)."""
+        """Convert a batch of audit records into the next block to append to the audit file."""
         if self.version == 1:
             return frame
         written: list[bytes] = []
@@ -88,7 +88,7 @@ class AccountHashChainTracker:
         return blocks.AccountHashChainHeadsBlock(self.since, dict(self.ends)) if is_due else None
 
     def commit_chain_heads_block(self) -> None:
-        """Reset the count of bytes written since the last checkpoint, which decides when the next one is due."""
+        """Note that a checkpoint was written, by resetting the byte count that decides when the next one is due."""
         self._bytes_since_ends_block = 0
 
 
@@ -158,11 +158,11 @@ def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
 
 
 def _count_authorized_keys(use: AuditRecord) -> int:
-    """Return N such that the caller was certainly authorized to use the first N KMS keys of an audit record.
+    """Return how many of an audit record's KMS keys, from the first on, are known to have passed authorization.
 
-    If the request or any item of a batch succeeded, all keys count. If the request failed with an error that can occur
-    before authorization, no key counts. After any other error only the first key counts, because keys are authorized in
-    order.
+    - All of them, if the request or any item of a batch succeeded.
+    - None, if the request failed with an error that can occur before authorization.
+    - Only the first after any other error, because keys are authorized in order.
     """
     failures = [failure.partition(_BATCH_ITEMS_SEPARATOR) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])
@@ -189,9 +189,9 @@ def _redact_for_account(frame: RecordBlock, account: str) -> RecordBlock:
 
 
 def select_records(frame: RecordBlock | AccountRecords, uses: Sequence[AuditRecord]) -> RecordBlock:
-    """Return a copy of a block of audit records that contains only the records in ``uses``.
+    """Build a new block from some of the audit records in ``frame``.
 
-    The copy omits the caller details and KMS keys that none of these records refers to.
+    ``uses`` lists the records to keep. Caller details and KMS keys that only the other records refer to are omitted.
     """
     standings = list(dict.fromkeys([use.claims_index for use in uses]))
     keys = list(dict.fromkeys([index for use in uses for index in use.keys]))

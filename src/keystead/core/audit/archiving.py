@@ -52,7 +52,7 @@ class ReadLiveAuditFileRequest(msgspec.Struct, frozen=True, array_like=True, tag
 
 
 class AccountChainEndRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Request for the end of an account's hash chain. The response is AccountChainEndResponse."""
+    """Request for the head (newest link) of an account's hash chain. The response is HashChainHeadResponse."""
 
     account: str
 
@@ -94,7 +94,7 @@ class LiveAuditFileChunk(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class AccountChainEndResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The module's signed statement of where an account's hash chain ends."""
+    """The head of an account's hash chain, signed by the module."""
 
     statement: bytes
 

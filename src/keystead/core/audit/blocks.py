@@ -113,7 +113,7 @@ class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class RecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """The audit records of one frame (a message with one or more requests), written before the module responds.
 
-    Audit files of version 2 use RecordsByAccountBlock instead.
+    Audit files of version 2 use GroupedRecordBlock instead.
     """
 
     time: int
@@ -138,7 +138,7 @@ class AccountHashChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     uses: NonNegativeInt
     """Sequence number of the account's last audit record in this audit trail."""
     digest: Bytes32
-    """Digest of the AccountRecords that contain this record; INITIAL_CHAIN_DIGEST if there is none."""
+    """Digest of the AuditRecordsForAccount that contain this record; INITIAL_CHAIN_DIGEST if there is none."""
 
 
 HEAD_OF_EMPTY_HASH_CHAIN: Final = AccountHashChainHead(0, INITIAL_CHAIN_DIGEST)
@@ -178,13 +178,13 @@ class RecordsByAccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6,
     """The audit records of one frame, grouped by account."""
 
     accounts: tuple[bytes, ...]
-    """Encoded AccountRecords."""
+    """Encoded AuditRecordsForAccount."""
 
 
 Block = Header | RecordBlock | SignatureBlock | AccountHashChainHeadsBlock | RecordsByAccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountHashChainHeadsBlock(0, {}))[:-2]
-"""The first bytes of every encoded CheckpointBlock."""
+"""The first bytes of every encoded HashChainCheckpoint."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
 
@@ -242,5 +242,8 @@ def read_block(
 
 
 def compute_account_digest(encoded: bytes) -> bytes:
-    """Return the digest of encoded AccountRecords, which commits to all earlier records of the account too."""
+    """Return the SHA-256 digest of an encoded group of one account's audit records.
+
+    Each group contains the digest of the previous group, so the result also covers the account's earlier records.
+    """
     return sha256(encoded)

@@ -54,7 +54,10 @@ def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
 
 
 def list_counted_operations(query: CountQuery) -> list[str]:
-    """Return the names of the API operations that ``query`` counts, based on the categories in ``query.effects``."""
+    """Return the names of the API operations that ``query`` counts.
+
+    ``query.effects`` selects operations by whether they use key material, read stored data or change it.
+    """
     return [name for name, operation in OPERATIONS.items() if operation.effect in query.effects]
 
 
@@ -73,9 +76,9 @@ def validate_event_counts(
 ) -> ValidatedEventCounts:
     """Validate the audit event counts that the event reader service returned for one module; raises Refusal.
 
-    The counts themselves cannot be verified. Only the statement that comes with them is verified: in it, the module has
-    signed the position of the account's newest event. ``ed25519`` is the module's public key, or None if the module has
-    left the domain.
+    The counts are not signed, so they cannot be verified. This function verifies only the module's signature on the
+    head of the account's hash chain, which shows how recent the counts are. ``ed25519`` is the module's public key, or
+    None if the module has left the domain.
     """
     if len(counts.periods) != query.periods:
         raise FormatError(f"the event reader counted {len(counts.periods)} periods instead of {query.periods}")

@@ -51,7 +51,7 @@ class QueryResultForModule(Protocol):
 
     @property
     def is_current(self) -> bool:
-        """Whether a recent signed statement of the module confirms that all events up to ``until`` are included."""
+        """Whether the module recently confirmed, with its signature, that all events up to ``until`` are included."""
 
 
 R = TypeVar("R", bound=QueryResultForModule)
@@ -62,7 +62,7 @@ class VerifiedEvents(msgspec.Struct, gc=False):
 
     module: ModuleId
     entries: list[tuple[AuditEntry, bytes]]
-    """The newest events, oldest first, each with the digest of its AccountRecords. Paging removes them.
+    """The newest events, oldest first, each with the digest of its AuditRecordsForAccount. Paging removes them.
 
     Holding one event more than fits on a page is enough to know where the next page starts.
     """
@@ -73,7 +73,7 @@ class VerifiedEvents(msgspec.Struct, gc=False):
     until: int
     """Time up to which all events are known, in milliseconds since the Unix epoch; 0 if unknown."""
     is_current: bool
-    """Whether a recent signed statement of the module confirms ``until``."""
+    """Whether a recent signed statement from the module confirms ``until``."""
     since: int
     """Time of the start of the available events; 0 if they go back at least to the start of the queried period."""
 
@@ -143,10 +143,10 @@ def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -
 def verify_signed_chain_head(
     encoded: bytes, module: ModuleId, account: str, ed25519: bytes | None
 ) -> SignedAuditChainHead | None:
-    """Verify and return the end of an account's hash chain, as signed by a module; raises Refusal.
+    """Verify a module's signature on the head of an account's hash chain, and return the signed data.
 
-    Returns None if ``encoded`` is empty, or if the module has left the domain, so that its public key is no longer
-    known.
+    Returns None if ``encoded`` is empty, or if the module has left the domain and its public key is no longer known.
+    Raises FormatError or SignatureError if the data is invalid, and TrailBroken if it is for another module or account.
     """
     if not encoded or ed25519 is None:
         return None
@@ -199,8 +199,8 @@ def _require_complete_chain(
 def select_one_result_per_module(results: Iterable[R]) -> list[R]:
     """Return one audit query result for each module, preferring a result that the module has recently signed.
 
-    Several hosts may report on the same module. This preference stops another host from substituting invented events,
-    unless the module is unreachable and no signed result exists.
+    Several hosts may report on the same module. A host therefore cannot replace a signed result with invented events.
+    An unreachable module has no recently signed result, and so lacks this protection.
     """
     trails: dict[ModuleId, R] = {}
     for candidate in results:
@@ -211,10 +211,10 @@ def select_one_result_per_module(results: Iterable[R]) -> list[R]:
 
 
 def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[AuditEntry]:
-    """Remove the newest events of all modules from ``trails`` and return them, newest first.
+    """Remove up to ``limit`` of the newest events from ``trails`` and return them, newest first.
 
-    Stops before ``limit`` when one module's fetched events run out although it has more, because its next event may be
-    newer than the remaining events of the other modules.
+    Stops early when more events must be fetched for one of the modules. That module's next event may be newer than the
+    remaining events of the others.
     """
     trails, taken = list(trails), list[AuditEntry]()
     while len(taken) < limit and not any(trail.has_more and not trail.entries for trail in trails):

@@ -35,9 +35,10 @@ class IdentityAuditEvent(msgspec.Struct, frozen=True):
 
 
 def build_host_event(request_id: bytes, user: str, name: str, service: OperatorId) -> IdentityAuditEvent:
-    """Return the audit event for a command that an operating system user ran on the host.
+    """Return the audit event for a local action, such as a CLI command, as opposed to an API request.
 
-    ``service`` identifies the authentication service whose audit trail records the event.
+    ``user`` is who performed the action, normally an operating system user. ``service`` is the ID of the authentication
+    service that records the event.
     """
     return IdentityAuditEvent(
         request_id, CallerClaims(f"{HOST_USER_PREFIX}{user}", "", "", f"{CLI_ACTION_PREFIX}:{name}", service, {})

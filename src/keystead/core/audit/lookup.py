@@ -42,9 +42,9 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
 
 
 def filter_by_attribute(module: ModuleId, uses: AccountRecords, query: EventQuery) -> Iterator[AccountRecords]:
-    """Yield each audit record that matches the query's attribute, as a separate block.
+    """Yield the audit records that match the query's attribute; raises FormatError.
 
-    A block contains no data of other records. Raises FormatError.
+    Each match is wrapped in its own AuditRecordsForAccount, which includes only that record's caller and keys.
     """
     for entry in iter_entries(module, uses):
         if (query.attribute, query.value) in list_lookup_attributes(entry):

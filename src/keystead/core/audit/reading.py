@@ -222,9 +222,10 @@ def read_header(part: Buffer) -> blocks.Header:
 
 
 def can_verify_file_on_its_own(beginning: Buffer) -> bool:
-    """Return whether an audit file can be verified without reading earlier files for the per-account hash chains.
+    """Return whether an audit file can be verified without reading earlier files.
 
-    Needs only the first 4 KiB of the file. Raises FormatError.
+    This is true if the file has no per-account hash chains, or starts with a checkpoint of them. ``beginning`` is the
+    first 4 KiB of the file. Raises FormatError.
     """
     header, _, end = _read_first_block(beginning)
     return header.version == 1 or bytes(beginning[end + blocks.LENGTH_PREFIX_BYTES :]).startswith(
@@ -248,7 +249,7 @@ def _verify_signature(header: blocks.Header, digest: bytes, signature: bytes) ->
 
 
 def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Header, bytes, int]:
-    """Return the header of an audit file, its digest and its end offset; raises FormatError, SignatureError."""
+    """Return an audit file's header, with the header's digest and end offset; raises FormatError, SignatureError."""
     found = blocks.read_block(memoryview(part), 0, blocks.INITIAL_CHAIN_DIGEST, own)
     if found is None or not isinstance(found[0], blocks.Header):
         raise FormatError("not a part of an audit trail")

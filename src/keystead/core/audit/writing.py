@@ -32,7 +32,7 @@ class TrailSigner(Protocol):
 
     @property
     def public_key(self) -> IdentityPublicKey | OperatorPublicKey:
-        """The public keys that verify the audit trail's signatures."""
+        """The public key that verifies the audit trail's signatures."""
 
     def derive_mac(self, label: DomainSeparationLabel) -> Mac:
         """Return an HMAC object whose key is derived from the signer's private key and ``label``."""
@@ -54,7 +54,7 @@ class OperatorKeySigner(TrailSigner):
         return self._key.public_key
 
     def derive_mac(self, label: DomainSeparationLabel) -> Mac:
-        """Return a MAC that only the holders of this key can verify."""
+        """Return an HMAC object whose key is derived from the service's private key and ``label``."""
         return self._key.derive_mac(label)
 
     def sign(self, label: DomainSeparationLabel, message: bytes) -> bytes:
@@ -107,7 +107,7 @@ class AuditTrail:
     def record(self, block: blocks.RecordBlock) -> None:
         """Append a block of audit records, and sync it to disk.
 
-        If the disk is full or broken, the write fails with the error ``NotWrittenDown``.
+        Raises ``NotWrittenDown`` if the disk is full or broken.
         """
         self._enable_per_account_hash_chains()
         if self._size >= MAX_AUDIT_FILE_BYTES:
@@ -138,8 +138,8 @@ class AuditTrail:
     def get_account_chain_head(self, account: str) -> blocks.AccountHashChainHead:
         """Return the head (newest link) of an account's hash chain in a module's audit trail.
 
-        Raises NeedsHigherLevel or NotReady if the records are not separated by account yet. Raises ``NotWrittenDown``
-        if the audit trail cannot be written.
+        Raises NeedsHigherLevel or NotReady if the module may not write per-account hash chains yet, and
+        ``NotWrittenDown`` if a disk write fails.
         """
         self._enable_per_account_hash_chains()
         if self._accounts.version == 1:
@@ -148,7 +148,7 @@ class AuditTrail:
 
     @property
     def separated_by_account_since(self) -> int:
-        """Time since which records are separated by account; 0 if they always were."""
+        """The time at which the per-account hash chains start; 0 if they cover all records."""
         return self._accounts.since
 
     def sign(self) -> None:
@@ -188,7 +188,7 @@ class AuditTrail:
         return part >= self._first_needed_part
 
     def get_disk_usage(self) -> LogDiskUsage:
-        """Return the oldest audit file, and the used and free disk space."""
+        """Return the used and free disk space, and the number and modification time of the oldest audit file."""
         return self._log.get_disk_usage()
 
     def read(self, part: int, start: int, size: int) -> bytes:
@@ -219,7 +219,8 @@ class AuditTrail:
         # Even the archiver cannot cut a hole into the audit trail, or delete a file that a restart needs.
         if part != self.get_disk_usage().oldest or self.is_file_needed_for_restart(part):
             raise errors.NotArchived(
-                f"cannot delete audit file {part}: it is not the oldest file, or the service needs it to restart"
+                f"cannot delete audit file {part}: only the oldest file can be deleted, and only if it is no longer "
+                "read at startup"
             )
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
@@ -267,9 +268,9 @@ class MultiProcessAuditTrail(AuditTrail):
     """
 
     def _resume(self) -> None:
-        """Reset this object to the state of an empty audit trail.
+        """Start from an empty state instead of reading the disk, which is safe only while holding the lock.
 
-        Reading the disk is safe only while holding the lock, so ``sync_with_other_processes`` does that later.
+        ``sync_with_other_processes`` reads the audit trail later.
         """
         self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
@@ -298,15 +299,17 @@ class MultiProcessAuditTrail(AuditTrail):
     def sync_with_other_processes(self) -> None:
         """Read the blocks that other processes have appended, and continue in the same audit file.
 
-        If the whole audit trail was moved away, a new one starts. Raises OperatorError if it was otherwise changed or
-        belongs to another service, and OSError.
+        Starts a new audit trail if all files were moved away. Raises OperatorError if the files were tampered with or
+        belong to another service. Raises OSError if they cannot be read.
         """
         newest = self._log.get_newest_file_number()
         if not newest:
             self._resume()
             return
         if newest < self._part:
-            raise errors.OperatorError(f"audit file {self._part} has disappeared", "find out what removed it")
+            raise errors.OperatorError(
+                f"audit file {self._part} has disappeared", "check whether a person or a cleanup job deleted it"
+            )
         if newest == self._part and self._size:
             is_torn = self._read_appended_blocks()
         else:

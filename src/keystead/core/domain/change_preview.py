@@ -100,7 +100,7 @@ def preview_change(
     """Describe what a change request would do to the domain, whose current state is ``before``.
 
     ``history`` records which services joined with which host, and is needed only for requests that remove a host. If
-    the request cannot be applied, errors from ``succession.apply_request`` propagate.
+    the request cannot be applied, errors from ``succession.apply_change_request`` propagate.
     """
     warnings = (
         *_collect_warnings(before, request.change),
@@ -126,7 +126,7 @@ def list_state_warnings(state: DomainState) -> tuple[str, ...]:
 
 
 def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:
-    """Return a warning if losing a single operator's key would prevent all further changes of the domain."""
+    """Return a warning if losing a single operator's key would prevent all further changes to the domain."""
     needed = find_indispensable_operators(state.rules.constitutional)
     if not needed:
         return ()
@@ -142,13 +142,16 @@ def preview_state(before: DomainState, request: change_request.ChangeRequest) ->
     """Return the domain state that the request would produce.
 
     A domain key that the request adds does not exist yet, so its cryptographic commitment is a placeholder. Raises the
-    errors of ``succession.apply_request``.
+    errors of ``succession.apply_change_request``.
     """
     return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_KEY_COMMITMENT})
 
 
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
-    """Describe the whole state in titled lines. Two states are equal if and only if all their lines are equal."""
+    """Describe the domain's state as lines of text, grouped by section title.
+
+    Two states have the same description only if they are equal.
+    """
     return {
         "members": tuple(describe_member(member) for member in state.members),
         "operators": tuple(describe_operator(operator) for operator in state.operators),

@@ -113,7 +113,7 @@ class MarkSealingKeysDestroyed(msgspec.Struct, frozen=True, array_like=True, tag
 
 
 class ChangeParameters(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PARAMETERS)):
-    """Replace the domain's parameters."""
+    """Replace the domain's settings."""
 
     parameters: DomainSettings
 
@@ -174,8 +174,8 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         listed = [operator.id for operator in self.operators]
         if listed != sorted(set(listed)) or any(Permission.GOVERN in entry.permissions for entry in self.operators):
             raise ValueError(
-                "the services of a new host must be listed in order of ID, without duplicates; "
-                "none of them may have permission to sign change requests ('govern')"
+                "the new host's services must be sorted by ID, without duplicates, "
+                "and must not have the 'govern' permission, which allows signing change requests"
             )
         others = [member.id for member in self.other_members]
         if others != sorted(set(others)) or self.member.id in others:
@@ -183,7 +183,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All modules of the host."""
+        """The host's security modules, which become members of the domain."""
         return (self.member, *self.other_members)
 
 

@@ -123,7 +123,7 @@ def _add_host(before: DomainState, change: change_request.AddHost, predecessor: 
         # Stops a joining host from changing the name or permissions of an existing operator.
         if before.find_operator(operator.id) is not None:
             raise StateMismatch(
-                "an operator key of the new host is already in the domain: each host needs its own keys"
+                "a service on the new host has a key that is already in the domain: each host needs its own keys"
             )
         after = _add_operator(after, change_request.AddOperator(operator), predecessor)
     return after
@@ -239,7 +239,7 @@ def _reinstate_domain_key(before: DomainState, change: change_request.ReinstateD
 def _set_domain_key_status(before: DomainState, key: DomainKeyId, standing: DomainKeyStatus) -> DomainState:
     entry = before.find_domain_key(key)
     if entry is None or entry.status is standing:
-        raise StateMismatch("there is no such domain key, or it already has this status")
+        raise StateMismatch(f"domain key {key.hex()} does not exist, or is already {standing.name.lower()}")
     keys = tuple(_replace(key, status=standing) if key is entry else key for key in before.domain_keys)
     return _replace(before, domain_keys=keys)
 
@@ -257,8 +257,8 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     # competing token.
     if 2 * len(after.active_member_ids) <= len(before.active_member_ids):
         raise StateMismatch(
-            "a majority of the active members must stay in the domain when a domain key is dropped: "
-            "first remove the lost members with a separate request"
+            "a request that drops a domain key cannot also remove half or more of the active modules: "
+            "remove the unavailable modules with a separate request first"
         )
     renewed = [update_member_with_proposed_key(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
@@ -279,8 +279,8 @@ def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]
         raise StateMismatch("the modules' new public keys must be sorted by module ID, with at most one key per module")
     if any(member.role is MemberRole.ACTIVE and member.id not in offering for member in after.members):
         raise StateMismatch(
-            "every active module must supply a new public key for this change, but at least one has not: "
-            "request the missing key, or use --park to remove that module from the domain"
+            "every active module must supply a new public key before a domain key is dropped: "
+            "make all modules reachable and try again, or remove an unreachable one from the domain with --park"
         )
 
 

@@ -71,13 +71,14 @@ CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead 
 
 
 def list_recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
-    """Return the members for which the domain keys are encrypted in the domain token that applies ``change``.
+    """Return the members to which a new domain token encrypts the domain keys, in the order of ``state.members``.
 
-    ``state`` is the domain after the change, and the result is in the order of ``state.members``.
+    ``state`` is the domain after ``change``. All its members are recipients, except active members that ``AddMember``
+    or ``AddHost`` adds. These get the keys from an existing member after the token is installed, so a module that was
+    approved but never joined gets no keys.
 
-    An active member that the change adds is excluded. An existing member sends it the keys after the token is
-    installed, so a module that was approved but never joined gets no keys. The members that a recovery adds, and a new
-    offline recovery member, are included, because no running member could send them the keys (L14 in the threat model).
+    A new offline recovery member is a recipient, and so is a module that ``RecoverDomain`` adds. No running member
+    could send them the keys later (L14 in the threat model).
     """
     added = (change.member,) if isinstance(change, AddMember) else change.members if isinstance(change, AddHost) else ()
     newcomers = {member.id for member in added if member.role is MemberRole.ACTIVE}

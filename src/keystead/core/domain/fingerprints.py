@@ -29,7 +29,7 @@ class FingerprintCheck(msgspec.Struct, frozen=True):
 
 
 def compute_document_fingerprint(document: bytes) -> str:
-    """Return the fingerprint of a document, over all its bytes."""
+    """Return the SHA-256 fingerprint of an encoded document."""
     return format_fingerprint(sha256(document))
 
 
@@ -48,7 +48,7 @@ def list_fingerprint_checks(
 ) -> Iterator[FingerprintCheck]:
     """Yield the fingerprint of each module, host or operator that a change adds, for approvers to compare.
 
-    A recovery or a new operator entry may repeat public keys that the domain already has. These are skipped.
+    Modules and operators that are already in the domain ``before`` are skipped.
     """
     match change:
         case change_request.AddMember(member):

@@ -99,9 +99,9 @@ KEY_STATUS_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, KeyStatusEvent], S
 
 
 def build_record_for_new_sealing_key(member: Member, version: int) -> SealingKeyRecord:
-    """Return a record which states that a module receives domain keys with its current public key.
+    """Return the history entry for a member's current public encryption key (sealing key).
 
-    ``version`` is the first version of the domain that uses this public key.
+    ``version`` is the first domain version that uses the key.
     """
     return SealingKeyRecord(member.id, sha256(member.sealing), member.slot, version)
 
@@ -109,7 +109,10 @@ def build_record_for_new_sealing_key(member: Member, version: int) -> SealingKey
 def add_sealing_key_records(
     holders: tuple[SealingKeyRecord, ...], members: Iterable[Member], version: int
 ) -> tuple[SealingKeyRecord, ...]:
-    """Add the members' sealing keys to the domain's key history; raises StateMismatch if one was used before."""
+    """Add the members' public encryption keys (sealing keys) to the list of all that the domain has used.
+
+    Raises StateMismatch if one of the keys was used before.
+    """
     fresh = tuple(build_record_for_new_sealing_key(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
@@ -123,11 +126,11 @@ def add_sealing_key_records(
 def record_sealing_key_replacement(
     holders: tuple[SealingKeyRecord, ...], member: Member, version: int
 ) -> tuple[SealingKeyRecord, ...]:
-    """Record that the member has replaced its sealing key with the one in ``member``.
+    """Record that a module has replaced its sealing key. The new key is ``member.sealing``.
 
-    An active member must install the new domain version, and destroys its old key when it does. A recovery member is
-    offline and may never install that version, so its old key is assumed to exist (status OUTSTANDING) until the member
-    signs an attestation that it destroyed the key.
+    An active member destroys its old key when it installs the new domain version. An offline recovery member may never
+    install that version. Its old key therefore keeps the status OUTSTANDING until the member attests that the key is
+    destroyed.
     """
     event = KeyStatusEvent.REPLACED if member.role is MemberRole.ACTIVE else KeyStatusEvent.REPLACED_OFFLINE
     ended = tuple(
@@ -140,10 +143,10 @@ def record_sealing_key_replacement(
 def record_member_departure(
     holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
 ) -> tuple[SealingKeyRecord, ...]:
-    """Record that a module has left the domain, and may still have its private key for receiving domain keys.
+    """Record that a module has left the domain. Its private sealing key may still exist.
 
-    If that key replaced an older one in the preceding version of the domain, the module may still have the older key
-    too. A module destroys the older key when it installs that version, and nothing proves that it did.
+    If the module replaced its key in the preceding domain version, the old key may still exist too. Nothing proves that
+    the module installed that version and destroyed the old key.
     """
     return tuple(
         _update_key_of_removed_member(holder, version) if holder.module == module else holder for holder in holders
@@ -151,7 +154,7 @@ def record_member_departure(
 
 
 def get_domain_version_when_joined(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
-    """Return the version of the domain in which a module most recently became a member."""
+    """Return the number of the domain version that added this module, or that last added it if it rejoined."""
     since = None
     for holder in reversed(holders):
         if holder.module == module and holder.until in {0, since}:
@@ -173,9 +176,7 @@ def mark_sealing_keys_destroyed(
         for holder in holders
     )
     if settled == holders:
-        raise StateMismatch(
-            "there is nothing to record: the module has no old keys, or they are already marked as destroyed"
-        )
+        raise StateMismatch("the module has no previous sealing keys left to mark as destroyed")
     return settled
 
 

@@ -39,7 +39,7 @@ EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
 def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
-    """Return the services that the domain started with, and the host of each service that was added with a host."""
+    """Work out which services the domain was created with, and which were added later as part of each new host."""
     joined_with: dict[bytes, bytes] = {}
     for change in changes:
         if isinstance(change, AddHost):
@@ -82,10 +82,10 @@ def _list_modules_and_services(state: DomainState) -> list[HostPart]:
 
 
 def _find_link_service_of_original_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
-    """Return the ID of the service that connects the domain's original host to the other hosts.
+    """Return the ID of the link service, which connects hosts, on the host where the domain was created.
 
-    Returns None unless there is exactly one candidate. If the original host was set up without a host name, this
-    service was added later, by a request that does not name a host. It is then found by elimination.
+    If that host was set up without a host name, its link service is not in the genesis document. In that case, look for
+    a link service that no ``AddHost`` request added. Returns None unless there is exactly one match.
     """
     candidates = history.founding_links or {link.id for link in links if link.id not in history.joined_with}
     return next(iter(candidates)) if len(candidates) == 1 else None

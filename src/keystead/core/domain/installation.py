@@ -45,11 +45,14 @@ def decide_whether_to_accept_domain_token(
 ) -> SubmissionDecision:
     """Decide whether to accept a submitted domain token, based only on its version and the previous token's hash.
 
-    ``predecessor`` is that hash, as the token states it. ``installed`` is the token that every member has,
-    ``in_flight`` is the accepted token that is being installed, and ``reported`` lists the tokens that modules report
-    as installed. A token in ``reported`` can still be accepted, because a coordinator that was restored from a backup
-    may not know it yet. An accepted token must then pass ``succession.verify_next_domain_token``, which modules also
-    call.
+    - ``predecessor`` is the previous token's hash, according to the submitted token.
+    - ``installed`` is the token that every member has.
+    - ``in_flight`` is the token that is being installed.
+    - ``reported`` lists the tokens that modules report as installed.
+
+    The submitted token must be newer than all reported tokens, unless it is one of them. The exception lets a
+    coordinator catch up after it was restored from a backup. The token must also pass
+    ``succession.verify_next_domain_token``, which modules call too.
     """
     if requested in {in_flight, installed}:
         return SubmissionDecision.ALREADY_ACCEPTED
@@ -177,7 +180,7 @@ class TokenRepository(Protocol):
         """Mark a domain token's rollout as cancelled, so that another token can become the next version."""
 
     async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
-        """Return the abandoned tokens in order of version."""
+        """Return the domain tokens that a quorum abandoned (cancelled before installation), in order of version."""
 
     async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
-        """Return the accepted tokens in order of version, as a consistent snapshot."""
+        """Return a consistent snapshot of the domain tokens that the coordinator has accepted, in order of version."""

@@ -74,8 +74,8 @@ def update_member_with_proposed_key(state: DomainState, predecessor: bytes, drop
     # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
         raise StateMismatch(
-            "the module's new public key was proposed for a different change request or domain version, "
-            "or the module is not a member of the domain"
+            "a module's new public key in the request is for a different change or domain version, "
+            "or the module is not a member of the domain: create a new request"
         )
     verify(member.identity, DomainSeparationLabel.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)

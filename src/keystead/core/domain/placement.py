@@ -64,4 +64,4 @@ class DomainAttributes(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 def _check_sorted_and_unique(listed: Sequence[T]) -> None:
     if any(current >= following for current, following in pairwise(listed)):
-        raise ValueError("the domain's lists of attributes and of module and operator IDs must be sorted and unique")
+        raise ValueError("attributes, and the IDs that they are assigned to, must be sorted and have no duplicates")

@@ -50,13 +50,13 @@ def sign_promise_to_install_domain_token(
 def get_members_needed_to_install_token(
     predecessor: DomainState, successor: VerifiedDomainToken
 ) -> frozenset[ModuleId]:
-    """Return the modules whose signed promise is required before the next domain token can be installed.
+    """Return the modules that must promise to install the next domain token before any module installs it.
 
-    If the members that stay active are a majority of the current active members, only they are required. Otherwise all
-    active members are required, except those that the request declares lost.
+    Normally these are the members that stay active after the change. If they are not a majority of the current active
+    members, all active members must promise, except those that the change request declares permanently lost.
 
-    Two majorities always share a module, and a module promises to install only one token per version. Two competing
-    tokens therefore cannot both be installed, unless a quorum declared too many members lost.
+    This prevents a fork: any two majorities overlap, and a module promises only one token per version. The guarantee
+    fails only if a quorum declares too many members lost.
     """
     remaining = successor.state.active_member_ids & predecessor.members_by_id.keys()
     if 2 * len(remaining) > len(predecessor.active_member_ids):

@@ -106,8 +106,8 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not KEY_ROTATION_REQUEST_KINDS.issuperset(kinds):
         raise UnsatisfiableRule(
-            "only three kinds of change can have their own quorum rule, and at most one each: "
-            "adding, retiring and reinstating a domain key"
+            "separate quorum rules are allowed only for adding, retiring and reinstating a domain key, "
+            "with at most one rule for each"
         )
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
@@ -164,9 +164,11 @@ def iter_operators(rule: Rule) -> Iterator[bytes]:
 
 def _check_rule_satisfiable(rule: Rule, governors: AbstractSet[bytes]) -> None:
     if isinstance(rule, OperatorThreshold):
-        if list(rule.operators) != sorted(set(rule.operators)) or rule.count > len(rule.operators):
+        if list(rule.operators) != sorted(set(rule.operators)):
+            raise UnsatisfiableRule("the operators in a quorum rule must be sorted by ID, without duplicates")
+        if rule.count > len(rule.operators):
             raise UnsatisfiableRule(
-                "a quorum rule must list at least as many operators as it requires, sorted by ID and without duplicates"
+                f"a quorum rule requires approval from {rule.count} operators, but lists only {len(rule.operators)}"
             )
         if not governors >= set(rule.operators):
             raise UnsatisfiableRule(

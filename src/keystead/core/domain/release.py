@@ -71,9 +71,10 @@ CODEC: Final[DocumentCodec[ConsentToAbandonDomainToken]] = DocumentCodec(
 def verify_abandonment_request(
     state: DomainState, state_hash: bytes, encoded: bytes, now: int | None
 ) -> DecisionToAbandonDomainToken:
-    """Verify a quorum's request to cancel a pending version of the domain, and return the decision in the request.
+    """Verify a quorum's request to abandon (cancel) a domain token that is not installed yet.
 
-    Errors from ``verify_approved_change`` propagate.
+    Returns the token's hash, the members declared lost, and the request's hash. Errors from ``verify_approved_change``
+    propagate.
     """
     abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonPendingDomainToken)
     return DecisionToAbandonDomainToken(
@@ -90,9 +91,9 @@ def sign_consent_to_abandon_domain_token(
     *,
     had_promised: bool,
 ) -> ConsentToAbandonDomainToken:
-    """Sign a module's confirmation that it will not install an abandoned domain token.
+    """Sign a module's consent to abandon a pending domain token: its statement that it will not install the token.
 
-    The confirmation must be stored durably before it is sent.
+    The consent must be stored durably before it is sent.
     """
     unsigned = ConsentToAbandonDomainToken(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(
@@ -134,10 +135,10 @@ def get_members_before_or_after_change(
 def get_members_needed_to_abandon_token(
     predecessor: DomainState, successor: VerifiedDomainToken
 ) -> frozenset[ModuleId]:
-    """Return the modules that must agree to cancel a domain token after all members have promised to install it.
+    """Return the modules that must consent to abandon a domain token that all members have promised to install.
 
-    These are the active members before and after the change. Offline recovery members are not needed, because they
-    install a token only if a quorum separately tells them to.
+    These are all modules that are active now or would be active after the change. Offline recovery members are not
+    needed, because they install a token only if a quorum separately tells them to.
     """
     return predecessor.active_member_ids | successor.state.active_member_ids
 
@@ -148,13 +149,13 @@ def is_domain_token_abandoned(
     abandonment: DecisionToAbandonDomainToken,
     had_promised: dict[ModuleId, bool],
 ) -> bool:
-    """Return whether enough modules have agreed to cancel the next domain token that it can never be installed.
+    """Return whether the next domain token can never be installed, because enough modules consented to abandon it.
 
-    ``had_promised`` has an entry for each module that agreed. Its value is true if the module had earlier promised to
-    install the token. Either of these conditions is sufficient:
+    ``had_promised`` maps each consenting module to whether it had earlier promised to install the token. Either of
+    these conditions is sufficient:
 
-    - A module whose promise the token requires has agreed, and never gave that promise.
-    - Every module in ``get_members_needed_to_abandon_token`` has agreed or was declared lost.
+    - One of the modules whose promise is required has consented without ever making that promise.
+    - Every module in ``get_members_needed_to_abandon_token`` has consented or was declared lost.
     """
     if any(had_promised.get(module) is False for module in get_members_needed_to_install_token(predecessor, successor)):
         return True
@@ -166,10 +167,10 @@ def is_domain_token_abandoned(
 def verify_domain_token_was_abandoned(
     state: DomainState, state_hash: bytes, abandonment_proof: ProofOfAbandonedDomainToken
 ) -> bytes:
-    """Verify the proof that a pending version of the domain was cancelled, and return the hash of its domain token.
+    """Verify the proof that a pending domain token was abandoned (cancelled), and return the token's hash.
 
-    Raises PromiseBroken if too few modules agreed to the cancellation, because their promises to install the token then
-    still hold. Errors from ``succession.verify_next_domain_token``, ``verify_abandonment_request`` and
+    Raises PromiseBroken if too few modules consented, which means that the token could still be installed. Errors from
+    ``succession.verify_next_domain_token``, ``verify_request_to_abandon_token`` and
     ``verify_consent_to_abandon_domain_token`` propagate.
     """
     successor = verify_next_domain_token(state, state_hash, abandonment_proof.token, None)
@@ -201,8 +202,7 @@ def _verify_consents_to_abandon_token(
         releaser = installers.get(read_id_of_consenting_module(encoded))
         if releaser is None:
             raise StateMismatch(
-                "a module that agreed to cancel the pending change is neither a member of the domain "
-                "nor added by that change"
+                "cannot abandon the domain token: a consent to abandon it is signed by an unknown module"
             )
         had_promised[releaser.id] = verify_consent_to_abandon_domain_token(
             state, state_hash, abandonment, releaser, encoded
@@ -274,11 +274,12 @@ def require_proof_of_installed_domain_token(
 ) -> None:
     """Verify a module's signed confirmation that it has installed the domain token ``successor``.
 
-    Raises Abandoned, so that the token stays cancelled, in these cases:
+    Such a confirmation overrides a quorum's request to abandon the token. Raises Abandoned if the confirmation does not
+    count, because:
 
-    - The confirmation is for a different token.
-    - The module was declared lost.
-    - The module is a member neither before nor after the change.
+    - it is for a different token,
+    - its signer was declared lost, or
+    - its signer is a member neither before nor after the change.
 
     Also raises FormatError and SignatureError.
     """

@@ -236,7 +236,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     holders: tuple[SealingKeyRecord, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
     placement: DomainAttributes = DomainAttributes()
-    """The encoding omits this field while it is empty (``omit_attributes_if_empty``)."""
+    """The encoding omits this field while it is empty (``omit_empty_field_from_state``)."""
 
     @property
     def domain_id(self) -> DomainId:
@@ -295,7 +295,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def is_memory_only(self) -> bool:
-        """Whether all domain keys are lost if all members stop at the same time."""
+        """Whether every member keeps its root secret only in memory. Stopping them all then loses the domain keys."""
         return all(member.slot is RootSecretStorageKind.MEMORY for member in self.members)
 
     def find_domain_key(self, key: DomainKeyId) -> DomainKeyEntry | None:
@@ -319,13 +319,19 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def omit_attributes_if_empty(fields: list[Any]) -> None:
-    """Remove the ``placement`` field from an encoded state if it is empty, because Keystead 0.1 has no such field."""
+    """Remove the ``placement`` field (the domain's attributes) from an encoded state when the field is empty.
+
+    Keystead 0.1 has no such field.
+    """
     if not any(fields[-1]):
         fields.pop()
 
 
 def check_sealing_key(sealing: bytes, slot: RootSecretStorageKind) -> None:
-    """Raise ValueError unless the sealing key has a valid size for this kind of root secret storage."""
+    """Raise ValueError if a module's public encryption key (sealing key) has the wrong size.
+
+    Only a module whose root secret is in an HSM may append the HSM's RSA modulus to the key.
+    """
     sizes = (0, DEVICE_KEY_BYTES) if slot is RootSecretStorageKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_KEY_BYTES not in sizes:
         raise ValueError(f"the module's public encryption key has the wrong size: {len(sealing)} bytes")

@@ -88,12 +88,12 @@ def verify_approved_change(
     """Verify a quorum-approved request, and return the change in it, which must be of the type ``kind``.
 
     Use this for requests that do not create a new version of the domain, such as discarding damaged keys. Raises
-    StateMismatch for a change of another type. Errors from ``verify_request`` propagate.
+    StateMismatch for a change of another type. Errors from ``verify_change_request`` propagate.
     """
     request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_REQUEST_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
         raise errors.StateMismatch(
-            "the approved request is for a different kind of change than this operation performs"
+            f"the approved change request has the wrong kind for this operation: {request.kind.name.lower()}"
         )
     return request.change
 
@@ -101,9 +101,9 @@ def verify_approved_change(
 def verify_change_request_signatures(
     state: DomainState, approved: change_request.ApprovedRequest
 ) -> frozenset[OperatorId]:
-    """Verify the signatures of a request, and return the operators that signed it. Each counts once.
+    """Verify the signatures on a change request, and return the set of operators who signed it.
 
-    A single invalid signature rejects the request. Raises RemovedOperator, UnknownOperator, NotPermitted,
+    The request is rejected if any signature is invalid. Raises RemovedOperator, UnknownOperator, NotPermitted,
     SignatureError.
     """
     signers: set[OperatorId] = set()
@@ -133,7 +133,7 @@ def verify_next_domain_token(
 ) -> VerifiedDomainToken:
     """Verify that a domain token is a valid next version of the state ``predecessor``.
 
-    ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
+    ``now`` has the same meaning as in ``verify_change_request``. Raises FormatError, WrongDomain, WrongVersion,
     WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet,
     NotAMember, StateMismatch, UnsatisfiableRule.
     """
@@ -185,7 +185,7 @@ def _check_token_matches_request(
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
     # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
     if apply_request(predecessor, request, commitments) != body.state:
-        raise errors.StateMismatch("the state in the domain token is not the result of the approved request")
+        raise errors.StateMismatch("the domain token does not match the change that the operators approved")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
         raise errors.StateMismatch("the encrypted keys in the domain token do not match the domain's list of keys")
     sealed_to = domain_token.list_recipients(body.state, request.change)

@@ -63,7 +63,7 @@ def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
     """Return the complete, still unverified domain token, given either the token itself or a delta from ``state``.
 
     Raises WrongPredecessor if the delta is based on a different state, and FormatError if it is malformed. Errors from
-    ``apply_request`` propagate.
+    ``apply_change_request`` propagate.
     """
     if not sent.startswith(_TOKEN_DELTA_CBOR_PREFIX):
         return sent

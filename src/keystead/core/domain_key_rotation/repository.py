@@ -60,9 +60,8 @@ class KeysToRewrapReader(Protocol):
     async def list_keys_under_domain_key(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return up to ``limit`` keys that still need rewrapping, in order of id, starting after ``after``.
 
-        A key that is marked for shredding keeps its material under the old domain key, so that both are destroyed
-        together. Such a key is listed until the rotation has processed it, and again if its metadata changes
-        afterwards.
+        This includes a key that is marked for shredding, unless the rotation has processed it since its metadata last
+        changed. The material of such a key is not rewrapped, so dropping the old domain key destroys it.
         """
 
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:
@@ -101,13 +100,16 @@ class RotationRepository(Protocol):
         """
 
     async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
-        """Store a module's domain key usage counts since its last start.
+        """Store how often a module has used each domain key since the module started.
 
-        Lower counts than the stored ones are ignored.
+        A stored count never decreases.
         """
 
     async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
-        """Return the total usage of each domain key, over all modules and their restarts."""
+        """Return the number of operations and rejected requests under each domain key, summed over all modules.
+
+        The totals include counts from before a module restarted.
+        """
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
         """Return when the key repository started to accept records under a domain key; 0 if it never did."""

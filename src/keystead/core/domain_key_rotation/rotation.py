@@ -153,9 +153,10 @@ class RotationLimits(msgspec.Struct, frozen=True):
 
 
 def detect_rotation_event(rotation: Rotation, state: DomainState) -> RotationEvent | None:
-    """Return the rotation event that the installed domain state implies, or None.
+    """Compare a rotation with the domain's current state, and return the event that has occurred, or None.
 
-    Only a quorum can retire and drop domain keys, so the rotation learns of these steps from the installed state.
+    The new domain key may have been installed, or the old ones retired, reinstated or dropped. Only a quorum can retire
+    or drop a key, so the rotation has to detect these steps.
     """
     listed = {entry.id: entry for entry in state.domain_keys}
     remaining = [listed[key] for key in rotation.old if key in listed]
