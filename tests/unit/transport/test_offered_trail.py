@@ -178,7 +178,7 @@ def test_the_newest_audit_file_is_never_removed(module: ArchivedModule) -> None:
         ArchiverConnection(module)(make_removal_request(module, part))
     module.wait()
     assert read_status(module) == (4, 4, False)
-    with pytest.raises(NotArchived, match="needs it to restart"):
+    with pytest.raises(NotArchived, match="no longer read at startup"):
         ArchiverConnection(module)(make_removal_request(module, 4))
 
 

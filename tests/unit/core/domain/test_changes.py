@@ -242,7 +242,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     )
     change(parties, RemoveMember(make_module_identity("module-2").id))
     assert list_sealing_key_statuses(parties, "module-2") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.OUTSTANDING]
-    with pytest.raises(StateMismatch, match="nothing to record"):
+    with pytest.raises(StateMismatch, match="left to mark as destroyed"):
         change(parties, word)
 
 
@@ -299,10 +299,10 @@ def test_parameters_are_replaced(parties: Parties) -> None:
 
 
 INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
-    "retiring a key that is not there": ("no such", lambda _: RetireDomainKey(bytes(16))),
-    "retiring a key again": ("already has this status", lambda one: RetireDomainKey(get_oldest_domain_key_id(one))),
+    "retiring a key that is not there": ("does not exist", lambda _: RetireDomainKey(bytes(16))),
+    "retiring a key again": ("already retired", lambda one: RetireDomainKey(get_oldest_domain_key_id(one))),
     "reinstating a key that is active": (
-        "already has this status",
+        "already active",
         lambda one: ReinstateDomainKey(one.state.newest_key_id),
     ),
     "dropping a key that is not there": (
@@ -352,14 +352,14 @@ INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         ),
     ),
     "parking most": (
-        "majority",
+        "half or more",
         lambda one: DropDomainKey(
             get_oldest_domain_key_id(one),
             make_proposed_sealing_keys(one, NAMES[0]),
             tuple(sorted(make_module_identity(name).id for name in NAMES[1:])),
         ),
     ),
-    "parking half": ("majority", prepare_drop_with_parked_member),
+    "parking half": ("half or more", prepare_drop_with_parked_member),
     "an offer for another predecessor": (
         "domain version",
         lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], predecessor=bytes(32))),
@@ -369,11 +369,11 @@ INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], domain=bytes(32))),
     ),
     "an offer for the drop of a key": (
-        "different change request or domain version",
+        "different change or domain version",
         lambda one: RenewSealingKey(make_proposed_sealing_key(one, NAMES[0], dropping=get_oldest_domain_key_id(one))),
     ),
     "an offer for another drop": (
-        "different change request or domain version",
+        "different change or domain version",
         lambda one: DropDomainKey(
             get_oldest_domain_key_id(one),
             (
@@ -432,7 +432,7 @@ INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         ),
     ),
     "an attestation of nothing outstanding": (
-        "nothing to record",
+        "left to mark as destroyed",
         lambda one: _make_destruction_change(one, "module-1"),
     ),
     "an attestation of a version to come": (

@@ -71,8 +71,8 @@ def test_an_operator_in_every_quorum_is_indispensable(rule: Rule, needed: set[Op
 
 
 INVALID_RULES: dict[str, tuple[Rule, str]] = {
-    "more signatures than operators": (OperatorThreshold(3, (A, B)), "as many operators as it requires"),
-    "nobody": (OperatorThreshold(1, ()), "as many operators as it requires"),
+    "more signatures than operators": (OperatorThreshold(3, (A, B)), "operators, but lists only"),
+    "nobody": (OperatorThreshold(1, ()), "operators, but lists only"),
     "an operator twice": (OperatorThreshold(1, (A, A)), "without duplicates"),
     "operators out of order": (OperatorThreshold(1, (B, A)), "sorted by ID"),
     "a stranger": (OperatorThreshold(1, (A, STRANGER)), "lacks the 'govern' permission"),
@@ -82,7 +82,7 @@ INVALID_RULES: dict[str, tuple[Rule, str]] = {
     ),
     "a part that cannot be met": (
         RuleThreshold(1, (OperatorThreshold(2, (A,)), OperatorThreshold(1, (B,)))),
-        "as many operators as it requires",
+        "operators, but lists only",
     ),
     "somebody in two parts": (
         RuleThreshold(2, (OperatorThreshold(1, (A, B)), OperatorThreshold(1, (A, C)))),
@@ -127,14 +127,14 @@ def test_the_constitutional_rule_is_never_the_weaker_one(rule: Rule) -> None:
 @pytest.mark.parametrize("kind", sorted(set(RequestKind) - KEY_ROTATION_REQUEST_KINDS))
 def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> None:
     """These are changes of members, operators and rules, drops, abandonment and recovery."""
-    with pytest.raises(UnsatisfiableRule, match="their own quorum rule"):
+    with pytest.raises(UnsatisfiableRule, match="separate quorum rules"):
         check_rules(make_rules_with_routine_kinds(kind, OperatorThreshold(1, (A,))), frozenset(EVERYONE))
 
 
 def test_a_kind_has_one_rule() -> None:
     """Two rules for the same kind are refused."""
     one = KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A,)))
-    with pytest.raises(UnsatisfiableRule, match="their own quorum rule"):
+    with pytest.raises(UnsatisfiableRule, match="separate quorum rules"):
         check_rules(QuorumRules(OFFICERS_AND_AUDITOR, (one, one)), frozenset(EVERYONE))
 
 
