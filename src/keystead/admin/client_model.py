@@ -125,7 +125,7 @@ def build_paginators() -> dict[str, Any]:
 
 
 def build_waiters() -> dict[str, Any]:
-    """Return the botocore waiters, which poll a key until the operators have brought it into a given state."""
+    """Return the botocore waiters, which poll a key until a slow change, such as shredding, is complete."""
     return {
         "version": 2,
         "waiters": {

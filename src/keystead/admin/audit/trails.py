@@ -407,7 +407,7 @@ def _parse_head_digest(text: str) -> bytes:
     if len(digest) != blocks.DIGEST_BYTES:
         raise UsageError(
             f"{text!r} is not a valid digest for --head",
-            "copy the 64 hexadecimal digits of a head from the output of 'keystead audit verify'",
+            "copy the 64 hexadecimal digits that 'keystead audit verify' prints for the newest block of a trail",
         )
     return digest
 
@@ -428,8 +428,7 @@ def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
 def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
     """Return the last recorded position in each authentication service's audit trail.
 
-    The identity store records these positions whenever it changes. An audit trail that ends before its position has
-    been truncated.
+    The identity store records these positions whenever it changes, so that truncation of a trail can be detected.
     """
     if not (data / service_names.AUTHENTICATION_SERVICE).is_dir():
         return ()
@@ -446,10 +445,9 @@ def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
 
 
 def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition) -> None:
-    """Set ``problem`` on an audit trail that ends before the position ``end``, and so was truncated.
+    """Mark an audit trail as truncated if it does not reach ``end``, the position recorded in the identity store.
 
-    The position comes from the identity store. It is ignored if it refers to none of these trails, because it then
-    belongs to another host.
+    Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``.
     """
     directory_name = format_trail_directory_name(end.operator)
     matching = [
@@ -521,5 +519,5 @@ def require_intact_trails(trails: Sequence[StoredTrail]) -> None:
     if problems:
         raise OperatorError(
             "; ".join(problems),
-            "the signed records before that point are intact; look for the rest in your archives",
+            "the signed records before the damage are intact; look for the later records in your audit archives",
         )

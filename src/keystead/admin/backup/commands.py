@@ -260,7 +260,10 @@ def _find_lost_keys(copy: Path, against: Path) -> list[str]:
 
 
 def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bool, as_json: bool) -> int:
-    """Create and verify a backup at the file or directory ``to``. In a directory, retain the ``keep`` newest."""
+    """Create a backup and verify it.
+
+    ``to`` is the backup file, or a directory for it. ``keep`` limits how many backups are retained in that directory.
+    """
     if keep is not None and not to.is_dir():
         raise UsageError(
             f"--keep needs a backup directory, but {to} is not a directory",

@@ -59,12 +59,15 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 
 
 def require_systemd_or_keystead_up(data: Path) -> bool:
-    """Return True if systemd runs the services and False if ``keystead up`` does; else raise ForbiddenError."""
+    """Return True if systemd runs the services, and False if the command ``keystead up`` runs them.
+
+    Raises ForbiddenError for other deployments, such as containers, which do not support continuous backup.
+    """
     if production.find_configuration_directory(data) is None:
         return False
     if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
-            "continuous backup works under keystead up and on a running systemd host, but not in containers",
+            "continuous backup requires 'keystead up' or a running systemd host; containers are not supported",
             f"take full backups often; see {CONTINUOUS_BACKUP_DOCS_PATH}",
         )
     return True
@@ -82,11 +85,12 @@ def require_visible_to_coordinator(directory: Path) -> None:
 
 
 def install_units(directory: Path | None, *, has_copies: bool) -> None:
-    """Give the coordinator's systemd sandbox access to the backup destination; raises OperatorError.
+    """Configure systemd so that the coordinator can write a continuous backup; raises OperatorError.
 
-    The coordinator may write to ``directory``. If ``directory`` is None, the coordinator gets network access instead.
-    If ``has_copies`` is true, this also starts systemd units that copy the encrypted identity store and key store
-    registry to where the coordinator can read them.
+    The coordinator's sandbox gets write access to ``directory``, or network access if ``directory`` is None.
+
+    The backup also needs the encrypted identity store and key store registry. If ``has_copies`` is true, extra systemd
+    units provide the coordinator with readable copies of both.
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"

@@ -131,14 +131,14 @@ def _require_local_modules(data: Path) -> None:
     names = service_names.read_module_list(data)
     if not any((data / name).is_dir() for name in names):
         raise ForbiddenError(
-            f"cannot back up the root secrets: the files of {', '.join(names)} are not in {data}",
+            f"--with-root-slots needs the security modules' files, but those of {', '.join(names)} are not in {data}",
             "omit --with-root-slots, and set up offline recovery instead; see docs/how-to/disaster-recovery.md",
         )
 
 
 def _require_unused_name(target: Path, directory_fd: int) -> None:
     if target.name in os.listdir(directory_fd):
-        raise ForbiddenError(f"there is already a file {target}", "choose another file with --to")
+        raise ForbiddenError(f"{target} already exists", "choose another file with --to")
 
 
 def _write_backup(
@@ -301,9 +301,9 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
 
 
 def _wait_for_domain_documents(data: Path, domain: str) -> None:
-    """Wait until this host has the domain version that the shared database has; raises OperatorError on timeout.
+    """Wait until this host's domain files are as new as the shared database; raises OperatorError on timeout.
 
-    If another host made the latest domain change, the link service must first copy its documents to this host.
+    If another host made the latest domain change, the new files may not have been copied to this host yet.
     """
     repository = locate_repository(data)
     if not is_postgresql_url(repository):

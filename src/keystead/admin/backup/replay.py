@@ -103,7 +103,10 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
         )
     if source.until is not None and source.until < manifest.taken:
-        raise UsageError(f"the backup of {format_time(manifest.taken)} is later than --until", "use an earlier backup")
+        raise UsageError(
+            f"the backup was taken at {format_time(manifest.taken)}, which is later than --until",
+            "use an earlier backup",
+        )
     store = open_segment_store(source.target, source.s3, start.stream_key)
     try:
         numbers = _list_segments_after_backup(store, start, source.target)
@@ -111,7 +114,8 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
         sqlite.merge_wal(directory / SQLITE_FILE)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(
-            f"cannot apply the changes in {source.target}: {error}", "check the target and the disk, and try again"
+            f"cannot apply the changes in {source.target}: {error}",
+            "check that the continuous backup is readable and that the local disk has free space, then try again",
         ) from None
     except RepositoryUnavailable as error:
         raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
@@ -129,7 +133,7 @@ def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint
             return numbers
     raise NotFoundError(
         f"{target} has no continuous backup files in the directory {derive_stream_id(start.stream_key)}",
-        "set --changes-from to the location to which the backed-up host uploaded its changes",
+        "set --changes-from to the directory or URL of the original host's continuous backup",
     )
 
 
@@ -245,7 +249,7 @@ class _SegmentReplayer:
                 continue
             await self._apply_segment(segment)
         if self._pending_entries:
-            raise ReplayStoppedError("the next key change needs a domain version that is missing from the target")
+            raise ReplayStoppedError("a change to a key needs a domain version that the continuous backup lacks")
         return False
 
     async def finish(self, stopped_by: str | None) -> ReplayReport:

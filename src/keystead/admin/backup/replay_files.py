@@ -103,11 +103,11 @@ class BackupFileUpdater:
             if present is None:
                 self._documents.write(name, documents[name])
             elif name.startswith("token-") and present != documents[name]:
-                raise ReplayStoppedError(f"the domain document {name} differs between the target and the full backup")
+                raise ReplayStoppedError(f"the continuous backup and the full backup have different copies of {name}")
         try:
             self._domain.refresh()
         except Refusal as refusal:
-            raise ReplayStoppedError(f"a document of the domain is invalid: {refusal}") from None
+            raise ReplayStoppedError(f"the continuous backup contains an invalid domain file: {refusal}") from None
         state = self._domain.state
         self._require_usable_modules(state)
         # Keep a half-installed domain token only if it adds a domain key, because key records may already use that key.
@@ -120,7 +120,9 @@ class BackupFileUpdater:
         # Destroying a domain key also replaces the key pairs with which modules receive domain keys. The continuous
         # backup never contains the new private keys, so the restored modules could not decrypt later domain tokens.
         if {key.id for key in state.dropped} - {key.id for key in self._backup_state.dropped}:
-            raise ReplayStoppedError(f"a domain key was dropped; {_NEWER_BACKUP_ADVICE}")
+            raise ReplayStoppedError(
+                f"a domain key was destroyed (dropped) after the full backup; {_NEWER_BACKUP_ADVICE}"
+            )
         if self._own_modules and self._own_modules.isdisjoint(state.active_member_ids):
             raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP_ADVICE}")
 
@@ -133,14 +135,14 @@ class BackupFileUpdater:
         try:
             new_generation, old_generation = (sealed_file.parse_header(file).generation for file in (sealed, present))
         except FormatError:
-            raise ReplayStoppedError(f"the register {name} is damaged") from None
+            raise ReplayStoppedError(f"the encrypted store {name!r} has a damaged header") from None
         # A store that is not shared between hosts can stay at generation 0, so the time breaks the tie.
         return sealed != present and (new_generation, time) > (old_generation, self._store_times[name])
 
     def _require_decryption_key_in_backup(self, name: str, sealed: bytes) -> None:
         disk = self._open_service_directory(name)
         stopped = ReplayStoppedError(
-            f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP_ADVICE}"
+            f"the encrypted store {name!r} has a new key, as after replace-keys; {_NEWER_BACKUP_ADVICE}"
         )
         if not any(map(disk.read, sealed_file.list_key_file_names(name))):
             raise stopped

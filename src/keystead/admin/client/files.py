@@ -49,7 +49,7 @@ def encrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
     try:
         return _encrypt_or_decrypt(connection, options, messages.encrypt_stream, "encrypted")
     except errors.FormatError as error:
-        raise errors.UsageError(f"cannot encrypt with this context: {error}", "shorten --context") from None
+        raise errors.UsageError(f"cannot use this encryption context: {error}", "shorten --context") from None
 
 
 def decrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
@@ -169,6 +169,4 @@ def _open_output(options: FileOptions) -> Iterator[BinaryIO]:
         with open(os.dup(_STDOUT_DESCRIPTOR) if output == STANDARD_STREAM_ARGUMENT else output, "wb") as stream:  # noqa: PTH123
             yield stream
     except OSError as error:
-        raise errors.OperatorError(
-            f"cannot write the output: {error.strerror}", "discard it, because it is incomplete"
-        ) from None
+        raise errors.OperatorError(f"cannot write the output: {error.strerror}", "discard any partial output") from None

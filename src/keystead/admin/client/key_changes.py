@@ -158,7 +158,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
 
 
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
-    """Suspend a key so that only the owner of an RSA private key can reinstate it, after asking the user."""
+    """Ask for confirmation, then suspend a key so that only the matching RSA private key can reinstate it."""
     try:
         public_key = owner_keys.convert_public_key_to_der(_read_file(file))
     except errors.FormatError as error:
@@ -222,7 +222,8 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
     lock = client.request("Keystead.DescribeSuspension", KeyId=key_id).get("Lock")
     if lock is None:
         raise errors.ForbiddenError(
-            f"{key_id} has not been suspended with --public-key", "if it was suspended to a file, use --sealed-key"
+            f"{key_id} has not been suspended with --public-key",
+            "if you suspended it with --sealed-key, use that option here too",
         )
     try:
         return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: _ask_passphrase(file))

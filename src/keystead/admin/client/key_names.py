@@ -24,7 +24,7 @@ def build_new_alias(name: str) -> str:
     if not _VALID_KEY_NAME_PATTERN.fullmatch(bare) or _KEY_ID_PATTERN.fullmatch(bare):
         raise UsageError(
             f"{name!r} cannot be the name of a key",
-            "use up to 250 letters, digits and the characters / _ -, but not a key ID or the prefix aws/",
+            "use up to 250 letters, digits, '/', '_' or '-'; the name must not look like a key ID or start with 'aws/'",
         )
     return f"{ALIAS_PREFIX}{bare}"
 

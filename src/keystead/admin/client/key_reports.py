@@ -45,7 +45,7 @@ class KeyDetails(KeyReport, frozen=True):
 
 
 def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) -> int:
-    """Print the keys of the caller's account that match all words."""
+    """Print the keys of the caller's account, filtered by the search terms in ``words``. All terms must match."""
     with connect(options) as client:
         found = client.list_all("Keystead.SearchKeys", "Keys", Text=" ".join(words) or None, Limit=_SEARCH_PAGE_SIZE)
     reports = [
@@ -100,7 +100,7 @@ def build_report(
     *,
     is_suspended: bool = False,
 ) -> KeyReport:
-    """Return the report for the ``KeyMetadata`` of a response."""
+    """Convert a response's ``KeyMetadata``, aliases and tags into the key summary that commands print."""
     # The KMS API has no state for suspended keys, and reports them as disabled.
     state = "Suspended" if is_suspended and metadata["KeyState"] == "Disabled" else metadata["KeyState"]
     return KeyReport(

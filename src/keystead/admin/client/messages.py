@@ -69,7 +69,10 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
     def decrypt_data_key_from_list(
         self, encrypted_data_keys: Collection[Any], encryption_context: Mapping[str, str], **_: object
     ) -> Any:  # noqa: ANN401
-        """Return the first data key that Keystead decrypts; raises ServiceError, OperatorError and FormatError."""
+        """Try each of a message's encrypted data keys, and return the first one that Keystead can decrypt.
+
+        Raises ServiceError, OperatorError or FormatError. The AWS Encryption SDK calls this method by name.
+        """
         for name, value in self.context.items():
             if encryption_context.get(name) != value:
                 raise ForbiddenError(
@@ -146,7 +149,9 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
     except (KeysteadError, MemoryError):
         raise
     except exceptions.ActionNotAllowedError:
-        raise FormatError("the input has the format of AWS Encryption SDK 1, which lacks key commitment") from None
+        raise FormatError(
+            "the input was rejected because it uses the AWS Encryption SDK's older format, without key commitment"
+        ) from None
     except exceptions.CustomMaximumValueExceeded:
         raise FormatError(f"the input is damaged, or has frames of more than {_MAX_FRAME_BYTES} bytes") from None
     except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers and ciphers

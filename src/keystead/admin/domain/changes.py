@@ -61,8 +61,8 @@ def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, l
     """
     if could_removal_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
-            "customer keys and all data under them may be lost: no remaining HSM has a copy of these keys",
-            "if the security module still works, rotate the domain key before you remove it; otherwise add --lose-keys",
+            "some customer keys may exist only in the HSMs being removed, and would be lost with all data under them",
+            "rotate the domain key first if those HSMs' modules still work; otherwise add --lose-keys",
         )
 
 
@@ -94,8 +94,7 @@ def build_change_to_replace_rules(
 ) -> change_request.ReplaceQuorumRules:
     """Return the change that replaces all quorum rules.
 
-    The argument ``constitutional`` holds the default rule. The argument ``routine`` holds exceptions to the default,
-    each for one kind of change and written as ``KIND=RULE``.
+    Each entry of ``rules_by_kind`` is written as ``KIND=RULE``, and overrides ``default_rule`` for one kind of change.
     """
     kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.KEY_ROTATION_REQUEST_KINDS}
     rules = []
@@ -128,7 +127,7 @@ def build_change_to_set_attributes(
 def build_change_to_require_attributes(
     state: DomainState, target: str, attributes: Sequence[str]
 ) -> change_request.ReplaceDomainAttributes:
-    """Return the change that requires these attributes of all modules, or of all operators who approve changes."""
+    """Return the change that sets which attributes all modules, or all approving operators, must have."""
     demanded = {f"required_of_{target}": _parse_attributes(attributes)}
     return change_request.ReplaceDomainAttributes(msgspec.structs.replace(state.placement, **demanded))
 
@@ -138,8 +137,8 @@ def _parse_attributes(texts: Sequence[str]) -> Attributes:
         return msgspec.convert(sorted(set(texts)), Attributes)
     except msgspec.ValidationError:
         raise FormatError(
-            "write attributes as name=value, such as place=frankfurt. There can be at most 32 attributes, "
-            "and each can have up to 128 letters, digits and the characters . _ - : / +"
+            "the attributes are invalid: use at most 32, in the form name=value, such as place=frankfurt. "
+            "Each is limited to 128 characters: letters, digits and any of '._-:/+'"
         ) from None
 
 
@@ -150,24 +149,20 @@ def _find_module_or_operator_id(state: DomainState, name: str) -> bytes:
     if len(named) == 1:
         return named[0]
     if _FULL_ID_PATTERN.fullmatch(name) is None:
-        count = "more than one" if named else "no"
-        raise FormatError(
-            f"{count} module or operator has the name {name!r}; "
-            "specify the full ID, which also works for one that has not joined the domain yet"
-        )
+        problem = "several modules or operators are named" if named else "no module or operator is named"
+        raise FormatError(f"{problem} {name!r}; specify the full ID, which works even before joining the domain")
     return bytes.fromhex(name)
 
 
 def build_change_to_drop_domain_key(
     state: DomainState, peers: LocalServicesClient, key: str, park: Sequence[str], *, loses_keys: bool = False
 ) -> change_request.DropDomainKey:
-    """Return the change that permanently destroys (drops) a domain key.
+    """Return the change that drops (permanently destroys) a domain key.
 
-    Every active security module must also replace the key pair with which it receives domain keys, so that the old pair
-    can be destroyed. The modules listed in ``park`` are removed from the domain instead.
+    Each active security module must also replace its sealing key, with which it receives domain keys, so that the old
+    one can be destroyed. ``park`` lists the modules to remove from the domain instead.
 
-    Raises ForbiddenError if some customer keys may exist only in the HSMs of the removed modules, unless ``loses_keys``
-    is true.
+    Raises ForbiddenError if customer keys may exist only in the HSMs of those modules, unless ``loses_keys`` is true.
     """
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
@@ -189,9 +184,10 @@ def build_change_to_abandon_token(
 ) -> change_request.AbandonPendingDomainToken:
     """Return a domain change that cancels a pending domain token: one that is approved but not yet installed.
 
-    ``token`` is the token's hash in hexadecimal. The default is the token that is being installed. ``lost`` may include
-    a module that the pending token adds. The domain does not list such a module yet, so its ID is queried from the
-    coordinator.
+    ``token`` is the token's hash in hexadecimal. The default is the token that is being installed.
+
+    ``lost`` lists the modules to declare destroyed. If the pending token would add one of them, the domain does not
+    list that module yet, so its ID is queried from the coordinator.
     """
     try:
         successor = peers.fetch_pending_token_hash() if token is None else bytes.fromhex(token)
@@ -229,9 +225,10 @@ def build_change_to_discard_damaged_data(
 def build_change_to_recover_domain(
     state: DomainState, peers: LocalServicesClient, keep: Sequence[str], add: Sequence[str], offline: Sequence[str] = ()
 ) -> change_request.RecoverDomain:
-    """Return the disaster recovery change, after which the domain has only these members.
+    """Return the disaster recovery change, which replaces the domain's list of members.
 
-    ``keep`` and ``add`` become active members, and ``offline`` become offline recovery members.
+    The modules in ``keep`` and ``add`` become active members, and those in ``offline`` become recovery members. All
+    other members are removed.
     """
     roles = {find_module_id(state, name): MemberRole.ACTIVE for name in keep}
     roles |= {find_module_id(state, name): MemberRole.RECOVERY for name in offline}

@@ -30,7 +30,7 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
         return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data))
     if source.domain is None:
         raise UsageError(
-            "--domain-directory can be verified only with the domain's id",
+            "the domain's id is needed to verify the files in --domain-directory",
             "specify the id with --domain; to look it up, run 'keystead domain show' on a Keystead host",
         )
     return _verify_documents(source.directory, _parse_domain_id(source.domain))

@@ -71,7 +71,7 @@ def write_new_file(
     try:
         safe_paths.write_new_file(path, content, mode)
     except FileExistsError:
-        raise ForbiddenError(f"there is already a file {path}", f"remove it, or {advice}") from None
+        raise ForbiddenError(f"{path} already exists", f"remove it, or {advice}") from None
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}", advice) from None
 

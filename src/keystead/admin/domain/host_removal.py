@@ -52,9 +52,7 @@ def build_change_to_remove_hosts(
     known = hosts.group_services_by_host(state, history)
     for name in names:
         if name not in known:
-            raise FormatError(
-                f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not named in this domain'}"
-            )
+            raise FormatError(f"there is no host {name!r}; known hosts: {', '.join(sorted(known)) or 'none'}")
     unassigned = hosts.find_services_without_host(state, history)
     parts = [
         *(part for name in names for part in known[name]),
@@ -72,7 +70,9 @@ def _find_service_without_host(unassigned: Sequence[hosts.HostPart], name: str) 
     matches = matches or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
     if len(matches) != 1:
         choices = ", ".join(f"{part.name} ({format_short_id(part.id)})" for part in unassigned) or "there are none"
-        raise FormatError(f"--also {name!r} must match one module or service that is not assigned to a host: {choices}")
+        raise FormatError(
+            f"--also {name!r} is unknown or ambiguous; modules and services that belong to no host: {choices}"
+        )
     return matches[0]
 
 

@@ -214,7 +214,7 @@ def fetch_fingerprint(address: str) -> str:
 
 
 def _verify_fingerprint(response: Response) -> str:
-    """Compute the fingerprint of the keys; raises FormatError if the module claims a different one."""
+    """Check that a module's reported fingerprint matches its public keys, and return it; raises FormatError."""
     identity = expect_response(PublicIdentity, response)
     public = IdentityPublicKey(ed25519=identity.ed25519, mldsa65=identity.mldsa65)
     computed = compute_module_fingerprint(public, identity.sealing, identity.slot)

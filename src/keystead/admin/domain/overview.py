@@ -46,7 +46,8 @@ def show_domain_status(data: Path, *, as_json: bool) -> int:
         )
     except PeerUnavailable as error:
         raise UnreachableError(
-            f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
+            f"the coordinator is not responding: {error}",
+            "check that Keystead is running, or read the coordinator's log",
         ) from None
     if as_json:
         print_json(report)

@@ -145,7 +145,7 @@ def write_request(
 ) -> int:
     """Wrap ``change`` in a change request, and write the request to a file.
 
-    With ``--sign-with``, the request is signed and installed instead.
+    With ``--sign-with``, sign the request and apply the change to the domain instead.
     """
     expires = HostClock().now() + options.lifetime_ms
     request = change_request.ChangeRequest(
@@ -233,7 +233,7 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
     """
     if request.domain != domain.state.domain:
         raise ForbiddenError(
-            "the request is for another domain", "use the documents of that domain, with --data or --domain-directory"
+            "the request is for another domain", "point --data or --domain-directory at that domain's files"
         )
     if request.predecessor != domain.hash:
         raise ForbiddenError(
@@ -247,7 +247,7 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
         return preview_change(domain.state, request, history)
     except Refusal as refusal:
         raise ForbiddenError(
-            f"the modules will reject this request: {refusal}", "write a new request that avoids this problem"
+            f"the modules will reject this request: {refusal}", "correct the change, and create a new request"
         ) from None
 
 
@@ -264,7 +264,7 @@ def check_approval(domain: DomainDirectory, approved: change_request.ApprovedReq
 
 
 def print_signers(state: DomainState, progress: approval.ApprovalProgress) -> None:
-    """Print who has signed, and whose signatures would count if there is no quorum yet."""
+    """Print who has signed. If there is no quorum yet, also print who can still sign."""
     signers = (
         ", ".join(rule_syntax.format_operator_name(operator, state) for operator in sorted(progress.signers))
         or "nobody"

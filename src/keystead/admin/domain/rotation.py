@@ -186,7 +186,8 @@ def _call_coordinator(request: Coroutine[Any, Any, RotationStatus]) -> RotationS
         return asyncio.run(request)
     except PeerUnavailable as error:
         raise UnreachableError(
-            f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
+            f"the coordinator is not responding: {error}",
+            "check that Keystead is running, or read the coordinator's log",
         ) from None
     except Refusal as refusal:
         raise ForbiddenError(str(refusal), "run 'keystead rotation status' to see the state of the rotation") from None

@@ -83,7 +83,8 @@ async def _read_key_record(key_id: KeyId) -> KeyRecord:
             record = await SqlKeyReader(database).get_record(key_id)
     except (errors.RepositoryError, errors.Refusal) as error:
         raise errors.NotFoundError(
-            f"cannot read the key: {error}", "check the key repository in the data directory"
+            f"cannot read the record of key {key_id}: {error}",
+            "check that this data directory's key repository is readable",
         ) from None
     if record is None:
         raise errors.NotFoundError(f"there is no key {key_id}", "specify the ID of a shredded key")
@@ -102,7 +103,7 @@ def _collect_signatures(
             continue  # a missing signature is reported below
         except errors.Refusal as refusal:
             raise errors.ForbiddenError(
-                f"a module refused to sign: {refusal}",
+                f"a security module refused to sign the receipt: {refusal}",
                 "wait until DescribeShredding shows that the shredding is complete, then try again",
             ) from None
         signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}

@@ -120,7 +120,7 @@ def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
 
 
 def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
-    """Describe how versions before 0.4 evaluated this single-statement trust policy differently, if they did."""
+    """Yield a note for each way in which Keystead 0.4 changed the meaning of this one-statement trust policy."""
     (statement,) = document.statements
     for provider in list_providers(statement):
         claims = [

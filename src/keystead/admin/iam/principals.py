@@ -59,7 +59,7 @@ def read_file(path: Path) -> bytes:
 
 
 def read_text(path: Path) -> str:
-    """Return the text of a file; raises NotFoundError, or ForbiddenError for an unknown encoding."""
+    """Return the text of a file; raises OperatorError if the file cannot be read or decoded."""
     try:
         return decode_text(read_file(path))
     except errors.FormatError as error:
@@ -301,11 +301,10 @@ def _indent_policy(text: str) -> list[str]:
 
 
 def check_principals(data: Path, *, as_json: bool) -> int:
-    """Check the stored policies, print warnings, and return the exit status.
+    """Print warnings about the stored policies, and return the exit status: 6 (``WAITING``) if there are any.
 
-    Also lists statements that earlier versions of Keystead evaluated differently. The status is ``ExitStatus.WAITING``
-    only if there are warnings. A changed evaluation does not affect the status, because the new behavior is usually
-    what the policy's author meant.
+    Also lists statements that earlier versions of Keystead evaluated differently. Those statements do not count as
+    warnings, because the new behavior is usually what the policy's author meant.
     """
     findings: dict[str, list[str]] = {}
     has_problems = False
@@ -350,7 +349,7 @@ def read_identity_store(data: Path) -> IdentityStore:
 
 
 def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
-    """Return how far each authentication service's audit trail reached when the identity store last changed.
+    """Return each authentication service's audit trail position, as of the last change to the identity store.
 
     The result is empty if there is no identity store.
     """
@@ -397,8 +396,9 @@ def translate_store_errors() -> Iterator[None]:
     except errors.UnknownSealingKey as error:
         raise errors.OperatorError(
             str(error),
-            "this host may not have received the identity store's encryption key yet, so try again in a second; "
-            f"if no host has that key, restore the store with {format_command('principal', 'reinstate')}",
+            "try again in a second: this host may still be waiting for the identity store's encryption key. "
+            "If no host has that key, restore the identity store from a backup with "
+            f"{format_command('principal', 'reinstate')}",
         ) from None
     except errors.ConflictError:
         raise errors.OperatorError(
@@ -449,7 +449,7 @@ def _build_unreadable_store_error(error: errors.Refusal) -> errors.OperatorError
 
 
 def load_policy(path: Path, kind: PolicyKind) -> str:
-    """Read a policy and return it as compact JSON. Print a warning for each part that no request can match."""
+    """Read a policy and return it as compact JSON. Warn about policy elements that can never match a request."""
     text, document = read_policy(path, kind)
     for problem in find_policy_problems(document):
         print_message(f"warning: {path}: {problem}")

@@ -54,7 +54,7 @@ def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
     """Return the ID by which to revoke the sessions of ``name``; raises NotFoundError or UsageError.
 
     ``name`` is a principal, an access key, a session or an ``ISSUER|SUBJECT``. Keystead stores no list of sessions or
-    subjects, so it can check only the syntax of a session's ID, and only that a subject's issuer exists.
+    subjects. For a session, only the syntax of its ID is checked. For a subject, only its issuer is looked up.
     """
     issuer, has_subject, _ = name.partition("|")
     if has_subject and not name.startswith(("arn:", "user/", "role/")):

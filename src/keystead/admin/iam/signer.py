@@ -24,9 +24,10 @@ class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=Tru
 
 
 def create_asymmetric_access_key(name: str, data: Path, *, as_json: bool) -> int:
-    """Generate an access key locally, and print it with a key policy condition that requires its signature.
+    """Generate an asymmetric access key locally, and print it. The secret is never stored.
 
-    If ``name`` is given, also register the access key's public key for that user. Its secret is never stored.
+    Also prints a key policy condition that allows only requests signed with this access key. If ``name`` is given, the
+    public key is registered for that user.
     """
     access_key = generate_access_key("AKIA", SystemRandomness())
     public = derive_public_key(access_key.id, access_key.secret)

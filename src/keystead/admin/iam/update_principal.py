@@ -91,7 +91,7 @@ def put_principal(
         print_message(f"this removes from {arn}:", *removed)
         if not confirm("Remove these?"):
             raise errors.ForbiddenError(
-                "the removal was not confirmed, so nothing was changed",
+                "you did not confirm removing these settings, so the principal was not changed",
                 f"to change only some fields, use keystead principal update {name}",
             )
         accepted = removed

@@ -190,9 +190,9 @@ def _require_no_subject_issuer_conflict(identities: Identities, added: ClientCer
         for known in user.certificates:
             if has_subject_issuer_conflict(added.der, known.der):
                 raise ForbiddenError(
-                    f"this certificate conflicts with {known.fingerprint.hex()} of {user.arn}: "
+                    f"this certificate conflicts with certificate {known.fingerprint.hex()} of {user.arn}: "
                     "the subject of one is the issuer of the other, so TLS could not verify both",
-                    "use a certificate with another subject or issuer, or revoke that one",
+                    "use a certificate with another subject or issuer, or revoke the existing certificate",
                 )
 
 

@@ -14,9 +14,9 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 
 
 def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: int, *, as_json: bool) -> int:
-    """Create an active key that the client ``owner`` finds by its name, and print its ID; raises OperatorError.
+    """Create an active key for the KMIP client ``owner``, and print the key's ID; raises OperatorError.
 
-    The security module generates the key, and this command never sees it.
+    The client can look the key up by ``name``. The security module generates the key, and this command never sees it.
     """
     attributes = encode_new_aes_key_metadata(name, bits, HostClock().now() // 1000)
     with connect(options) as client:

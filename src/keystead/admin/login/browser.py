@@ -184,7 +184,7 @@ class _RequestReader:
             oldest.close()
 
     def _receive(self, connection: socket.socket) -> bool:
-        """Append the available bytes to the connection's request; return whether there is nothing more to wait for."""
+        """Read more of the connection's request; return True if it is complete, too long, or the connection ended."""
         try:
             content = connection.recv(_MAX_CALLBACK_REQUEST_BYTES)
         except OSError:
@@ -223,7 +223,10 @@ def _build_authorization_url(
 
 
 def _open_sign_in_page(page: str) -> None:
-    """Open a page in the browser and print its URL; raises ForbiddenError if neither is possible."""
+    """Show the sign-in page in a browser, and print its URL on the terminal.
+
+    Raises ForbiddenError if there is neither a browser nor a terminal.
+    """
     is_printed = print_to_terminal("sign in on the page that your browser shows, or open it yourself:", page)
     if not is_printed and not has_browser():
         raise ForbiddenError(

@@ -34,7 +34,10 @@ class LoginCache:
 
     @contextmanager
     def announce_sign_in(self, instruction: str) -> Iterator[None]:
-        """Store the instruction for finishing the sign-in, so that other commands waiting for the cache can show it."""
+        """Store the prompt that tells the user how to sign in, while the context is active.
+
+        Other commands show this prompt while they wait for the cache's lock.
+        """
         self._disk.write(_SIGN_IN_INSTRUCTION_FILE, instruction.encode())
         try:
             yield

@@ -92,7 +92,7 @@ def _get_token_cache_key(client: OidcClient) -> tuple[str, ...]:
 
 
 def _iterate_cached_or_refreshed_tokens(client: OidcClient, cache: LoginCache) -> Iterator[TokenAnswer]:
-    """Yield the tokens that need no sign-in: the cached ones, and then refreshed ones."""
+    """Yield the tokens that are available without signing in again: first cached ones, then refreshed ones."""
     cache_key = _get_token_cache_key(client)
     cached = cache.read(TokenAnswer, *cache_key) or TokenAnswer()
     if (

@@ -58,10 +58,13 @@ def send_form_request(url: str, form: Mapping[str, str] | None, ca_bundle: str) 
 def send_request(
     url: str, body: bytes | None, headers: Mapping[str, str], next_step: str, ca_bundle: str = ""
 ) -> HttpResponse:
-    """Send a GET, or a POST if there is a body; raises UnreachableError with ``next_step``.
+    """Send a GET, or a POST if there is a body.
 
-    Like AWS clients, this honors the proxy variables. It trusts the system's certificate authorities, and those in
-    the file ``ca_bundle``, by default ``AWS_CA_BUNDLE``; raises NotFoundError if that file is unusable.
+    Like AWS clients, this honors the proxy variables. It trusts the system's certificate authorities and those in the
+    file ``ca_bundle``. If ``ca_bundle`` is empty, the file named by ``AWS_CA_BUNDLE`` is used.
+
+    Raises NotFoundError if that file is unusable, and UnreachableError if the request fails. ``next_step`` is the hint
+    to show if the server does not respond.
     """
     method, headers = "GET" if body is None else "POST", {"User-Agent": "keystead", **headers}
     tls = _create_tls_context(ca_bundle or os.environ.get("AWS_CA_BUNDLE", ""))
@@ -76,7 +79,7 @@ def send_request(
             "if it is from a private certificate authority, name that authority's PEM file in AWS_CA_BUNDLE",
         ) from None
     except REQUEST_ERRORS as error:
-        raise UnreachableError(f"{url} does not respond: {error}", next_step) from None
+        raise UnreachableError(f"{url} did not respond: {error}", next_step) from None
 
 
 def _create_tls_context(ca_bundle: str) -> ssl.SSLContext:

@@ -96,9 +96,9 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
 
 
 async def _get_lowest_format_level() -> int:
-    """Return 0, as if the installation supported only the oldest data formats.
+    """Return format level 0, which keeps this command from writing to the object store.
 
-    Metadata updates are written to the object store only at higher format levels, so this keeps the command read-only.
+    Updates to an object's metadata are written only at higher format levels.
     """
     return 0
 

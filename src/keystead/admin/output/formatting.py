@@ -69,7 +69,7 @@ def format_command(*words: object, data: Path = DEFAULT_DATA_DIRECTORY) -> str:
 def format_start_command(data: Path) -> str:
     """Return the command that starts Keystead on restored data.
 
-    This is ``keystead init`` if the data is in the directory where that command looks for it, else ``keystead up``.
+    Data in a production host's staging directory needs ``keystead init --start``. Any other needs ``keystead up``.
     """
     from keystead.host.config import production  # noqa: PLC0415 - few commands need it
 

@@ -141,7 +141,9 @@ def _read_host_configuration(root: Path) -> _ExistingHost:
     ):
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     if root == Path("/") and not systemd_units.are_units_installed():
-        raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
+        raise ForbiddenError(
+            "this host has no systemd units", "if Keystead runs in containers, follow docs/how-to/containers.md"
+        )
     types = {
         service.name: service.schema
         for service in SINGLE_INSTANCE_SERVICES
@@ -261,8 +263,8 @@ def _require_unchanged_service_setting(service_name: str, current: msgspec.Struc
     field = SERVICES[service_name].option_field
     if field and getattr(current, field) != getattr(desired, field):
         raise ForbiddenError(
-            f"this host already has that service, with {field} = {getattr(current, field)!r}",
-            f"edit {production.CONFIGURATION_DIRECTORY / service_name}.toml, "
+            f"this host already has the {service_name} service, with {field} = {getattr(current, field)!r}",
+            f"change {field} in {production.CONFIGURATION_DIRECTORY / service_name}.toml, "
             f"and run systemctl restart {systemd_units.format_unit_name(service_name)}",
         )
 

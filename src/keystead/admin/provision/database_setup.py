@@ -149,7 +149,7 @@ def _build_agent_configuration() -> schema.DatabaseConfiguration:
 
 
 def _parse_server_address(options: HostOptions) -> str:
-    """Return the host part of ``--address``; raises OperatorError. The port belongs to another service."""
+    """Return the host in ``--address``, without the port, which is not the database's; raises OperatorError."""
     host, _ = service_config.parse_tcp_address(options.address)
     try:
         return str(msgspec.convert(host, Address))

@@ -265,7 +265,7 @@ class KubernetesTarget(DeploymentTarget):
         if options.tls_cert is not None or options.identity_tls_cert is not None:
             raise UsageError(
                 "on Kubernetes, the TLS certificate must be in a Secret",
-                "use kubectl create secret tls keystead-tls, or --tls-name",
+                "use --tls-name instead, or store your own certificate with 'kubectl create secret tls keystead-tls'",
             )
         if not all(destination.startswith(("s3://", "syslog+tls://")) for destination in options.audit_archives):
             raise UsageError(
@@ -274,10 +274,10 @@ class KubernetesTarget(DeploymentTarget):
         super().check_options(options)
 
     def move_database(self, source: Path, url: str) -> None:  # noqa: ARG002 - it may only be reachable from the pods
-        """Check that the SQLite file contains no keys, so that nothing has to be moved.
+        """Move nothing, because the new database may be reachable only from the pods.
 
-        This command cannot move keys, because the new database may be reachable only from the pods. The coordinator
-        creates the tables when it starts.
+        Raises ForbiddenError if the SQLite file contains keys, which would be left behind. The coordinator creates the
+        new tables when it starts.
         """
         require_database_without_keys(source)
 
@@ -375,7 +375,8 @@ def require_database_without_keys(repository: Path) -> None:
     with sqlite.open_read_only(repository) as connection:
         if connection.execute("SELECT 1 FROM keys LIMIT 1").fetchone() is not None:
             raise ForbiddenError(
-                f"there are keys in {repository}", "move them to the database first, with keystead repository move"
+                f"there are keys in {repository}, and this command cannot move them to PostgreSQL",
+                "move them first with 'keystead repository move'",
             )
 
 

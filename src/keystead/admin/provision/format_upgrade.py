@@ -146,7 +146,8 @@ def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
         ) from None
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
-            f"the upgrade cannot be finished yet: {refusal}", "restart these services with this version of keystead"
+            f"the upgrade cannot be finished yet: {refusal}",
+            "make sure that every service is running this version of Keystead",
         ) from None
 
 

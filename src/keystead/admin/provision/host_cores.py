@@ -36,7 +36,10 @@ class CpuCoresReport(msgspec.Struct, frozen=True):
 
 
 def set_cores(root: Path, number: int, *, as_json: bool) -> int:
-    """Set ``cores`` in the configuration of both services, and leave all other lines unchanged."""
+    """Set ``cores`` in the configuration files of the front end and the authentication service.
+
+    All other lines stay unchanged.
+    """
     directory = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)
     files = {
         directory / f"{service}.toml": schema_type

@@ -210,7 +210,7 @@ def _find_program(installed: dict[str, str]) -> str:
 
 
 def _update_command_symlink(installed: dict[str, str]) -> str:
-    """Point the ``keystead`` symlink at the executable used by the ``installed`` systemd units; return its path."""
+    """Point the ``keystead`` symlink at the executable that the systemd units run, and return the executable's path."""
     program = _find_program(installed)
     if COMMAND_SYMLINK.is_symlink():
         new = COMMAND_SYMLINK.with_name(f".{COMMAND_SYMLINK.name}.new")

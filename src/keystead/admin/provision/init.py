@@ -118,7 +118,7 @@ def _check_operators_are_in_domain(names: Iterable[str], domain: str, incoming: 
 
 
 def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]) -> None:
-    """Create a new domain in the temporary data directory from which the host's files are installed."""
+    """Create a new domain in the staging directory ``incoming``. Its files are installed on the host later."""
     plan = production_host.build_first_start_plan(incoming, options, operators)
     incoming.check_new_regions(plan.regions)
     for name, key in operators.items():
@@ -174,7 +174,10 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
 
 
 def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> None:
-    """Write the root user's access key as an AWS credentials file; raises OperatorError if another file exists."""
+    """Write the root user's access key to ``path`` as an AWS credentials file.
+
+    Raises OperatorError if ``path`` already exists with different content.
+    """
     text = (
         f"[default]\naws_access_key_id = {credentials.access_key_id}\n"
         f"aws_secret_access_key = {credentials.secret_access_key}\n"

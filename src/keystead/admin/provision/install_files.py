@@ -33,9 +33,9 @@ def prepend_root_directory(root: Path, path: Path) -> Path:
 
 
 def take_ownership(incoming: Path) -> None:
-    """Make this user the owner of a data directory; raises ForbiddenError if it contains symbolic or hard links.
+    """Make the current user the owner of a data directory; raises ForbiddenError if it has symbolic or hard links.
 
-    Otherwise the user who ran ``keystead up`` on it could plant links that lead this command to other files.
+    The previous owner could have planted such links to redirect this command to other files.
     """
     if incoming.is_symlink():
         raise ForbiddenError(f"{incoming} is a symbolic link", "replace the link with the directory that it points to")
@@ -76,7 +76,7 @@ def install_state_files(
 
 
 def _move_database_to_own_directory(incoming: Path) -> None:
-    """Move the SQLite database into its own directory, which the services that use the database can all write to."""
+    """Move the SQLite database into its own directory, so that all services that use it can get write access."""
     directory = incoming / production.REPOSITORY_DIRECTORY.name
     directory.mkdir(exist_ok=True)
     for path in sorted(incoming.glob(f"{data_directory.SQLITE_FILE}*")):
@@ -87,7 +87,8 @@ def _move_database_to_own_directory(incoming: Path) -> None:
 def _move_tree(source: Path, target: int, directory: production.DirectoryOwnership, owner: tuple[int, int]) -> None:
     """Move a directory's files into the open directory ``target``, and set their owner and mode.
 
-    The service may already be running, and may be compromised, so no path is resolved through its directory.
+    The service that owns ``target`` may be running and compromised, and could redirect a path. The directory is
+    therefore accessed only through file descriptors.
     """
     for path in sorted(source.iterdir()) if source.is_dir() else ():
         if path.is_dir():
@@ -108,7 +109,7 @@ def _move_file(source: Path, target: int) -> None:
     if existing is not None and existing != source.read_bytes():  # a database that is moved is never read
         raise ForbiddenError(
             f"this host already has a file {source.parent.name}/{source.name}",
-            "move it away, and run the command again",
+            "rename the existing file, and run the command again",
         )
     open_directories.move_file_into_directory(target, source, source.name)
 

@@ -151,7 +151,7 @@ def _decode_json_file(path: Path, content: bytes, kind: type[T]) -> T:
         return msgspec.json.decode(content, type=kind)
     except msgspec.DecodeError as error:
         raise ForbiddenError(
-            f"{path} is not in the format that this command expects: {error}", "check the name of the file"
+            f"{path} is not in the format that this command expects: {error}", "check that you specified the right file"
         ) from None
 
 
@@ -289,7 +289,8 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
     """Create the files of a new host, and print the next steps. A host that is already set up is left unchanged."""
     if DEPLOYMENT_TARGETS[options.layout].has_pods:
         raise UsageError(
-            "hosts cannot join a Kubernetes installation: the chart creates all of them", "choose another --layout"
+            "'keystead join' does not support Kubernetes, where the Helm chart creates every pod",
+            "to set up a host outside Kubernetes, choose another --layout",
         )
 
     with production_host.lock_host(options) as incoming:

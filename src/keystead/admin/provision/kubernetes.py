@@ -38,9 +38,11 @@ def build_objects(
 ) -> dict[str, Any]:
     """Return a Kubernetes list of Secrets and ConfigMaps with the files of a data directory.
 
-    ``certificates`` maps Secret names to the TLS certificate and key of a client-facing service; the operator creates
-    any that are missing. Raises NotFoundError if the directory lacks a pod's host key, as when it was restored from a
-    backup of another kind of deployment.
+    ``certificates`` maps Secret names to the TLS certificate and key of a client-facing service. The administrator must
+    create any TLS Secret that is not in it.
+
+    Raises NotFoundError if the directory lacks a pod's host key, for example because it was restored from a backup of
+    another kind of deployment.
     """
     # A domain created by version 0.2 has no host key for the second authentication service's pod, so it runs only the
     # first.
@@ -53,7 +55,7 @@ def build_objects(
     hosts = {service: pods.format_host_name(service) for service in running}
     if missing := [host for service, host in hosts.items() if not _has_host_key(incoming, service)]:
         raise NotFoundError(
-            f"{incoming} has no key for the link service of {', '.join(missing)}",
+            f"{incoming} was not created for these pods, and lacks their host keys: {', '.join(missing)}",
             "restore a backup of a Helm deployment, and use the same options as for the original 'keystead init'",
         )
     configurations = pods.build_configurations(settings, authentication)

@@ -144,7 +144,10 @@ async def _wait_until_healthy(state: Path) -> None:
 def build_first_start_plan(
     incoming: DataDirectory, options: HostOptions, operators: Mapping[str, Path] = MappingProxyType({})
 ) -> StartupPlan:
-    """Return the plan that initializes a host's data without serving clients. ``operators`` maps names to key files."""
+    """Return the startup settings for a run that only initializes a host's data, and serves no clients.
+
+    ``operators`` maps operator names to key files.
+    """
     region = options.region or data_directory.DEFAULT_REGION
     account = options.account_id or data_directory.DEFAULT_ACCOUNT
     data_directory.check_account_and_regions(account, [region])
@@ -198,7 +201,7 @@ def _check_options(options: HostOptions) -> None:
     up.check_identity_names(options.identity_names, has_service=options.identity)
     DEPLOYMENT_TARGETS[options.layout].check_options(options)
     if options.start and not (DEPLOYMENT_TARGETS[options.layout].has_units and options.root == Path("/")):
-        raise UsageError("--start works only for the systemd units of this host", "omit --start")
+        raise UsageError("--start requires the systemd layout, and cannot be combined with --root", "omit --start")
     _check_certificate(options)
     _check_identity_certificate(options)
     if options.address:
@@ -228,7 +231,7 @@ def _check_certificate(options: HostOptions) -> None:
 
 
 def _check_identity_certificate(options: HostOptions) -> None:
-    """Raise OperatorError unless the identity service has its own certificate, if it needs one."""
+    """Raise OperatorError if the identity service needs a TLS certificate of its own and does not have one."""
     certificate, key = options.identity_tls_cert, options.identity_tls_key
     if (certificate is None) != (key is None) or (certificate is not None and not options.identity):
         raise UsageError(
@@ -239,8 +242,8 @@ def _check_identity_certificate(options: HostOptions) -> None:
         return
     if options.tls_cert is not None and key in (None, options.tls_key):
         raise UsageError(
-            "with the front end's TLS key, a compromised front end could impersonate the identity service",
-            "give a certificate with another key: --identity-tls-cert and --identity-tls-key",
+            "the identity service needs its own TLS key, or else a compromised front end could impersonate it",
+            "specify a separate certificate and key with --identity-tls-cert and --identity-tls-key",
         )
     if certificate is not None and key is not None:
         _check_certificate_files(certificate, key, options.root)
@@ -325,7 +328,7 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
 
 
 def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Installation:
-    """Move the keys in the temporary data directory to the chosen database, and return the installation's settings."""
+    """Set up the chosen database with the keys from ``incoming``, and return the installation's settings."""
     installation = incoming.read_installation()
     if installation is None:
         raise OperatorError(f"{incoming.path} is incomplete", "run the command again")
@@ -409,7 +412,7 @@ def _prepare_hsm_devices(
 
 
 def _switch_database(incoming: DataDirectory, installation: Installation, options: HostOptions) -> Installation:
-    """Move the repository to the chosen database, and give the password to the services that use it."""
+    """Move the keys from SQLite to the database in ``options``, and give its password to the services that need it."""
     if options.database is None:
         return installation
     if options.database_password is not None:

@@ -32,7 +32,10 @@ def is_host_running() -> bool:
 
 
 def require_ready(dependents: Sequence[str]) -> None:
-    """Raise ForbiddenError unless these services are ready, so that no restart stops the last working module."""
+    """Raise ForbiddenError unless all services that are about to be restarted are ready.
+
+    If one security module is already down, restarting another could leave none working.
+    """
     for service_name in dependents:
         health = _read_health(service_name)
         if not health.ready:

@@ -21,7 +21,7 @@ class ObjectStoreAccess(msgspec.Struct, frozen=True):
 
 
 def parse_object_store_options(url: str | None, credentials: Path | None) -> ObjectStoreAccess | None:
-    """Return the object store that the options name; raises UsageError if only one of them is given."""
+    """Combine the object store's URL and credentials file; raises UsageError if only one of the two is given."""
     if url is None and credentials is None:
         return None
     if url is None or credentials is None:

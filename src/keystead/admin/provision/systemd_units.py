@@ -61,7 +61,7 @@ def install_units() -> None:
 
 
 def create_users() -> None:
-    """Create any missing users and directories of this version; raises OperatorError."""
+    """Create the Unix users and directories that the services need, if they are missing; raises OperatorError."""
     if os.geteuid():
         raise OperatorError("only root can create users and install units", "run the command as root")
     source = _UNIT_DIRECTORY_IN_WHEEL if _UNIT_DIRECTORY_IN_WHEEL.is_dir() else _UNIT_DIRECTORY_IN_SOURCE_TREE
@@ -89,9 +89,10 @@ def format_unit_name(service: str) -> str:
 
 
 def list_host_units(modules: Iterable[str], *, devices: bool) -> list[str]:
-    """Return the systemd units to start on a host: ``keystead.target``, and each module beyond the default two.
+    """Return the systemd units to start on a host.
 
-    If ``devices`` is true, the HSM service of each additional module is included.
+    ``keystead.target`` covers the first two security modules. Each further module adds its own unit and, if ``devices``
+    is true, the unit of its HSM service.
     """
     further = [format_unit_name(name) for name in modules if name not in service_names.DEFAULT_MODULES]
     return [TARGET_UNIT, *further, *([unit.replace("module", "device") for unit in further] if devices else [])]

@@ -92,10 +92,9 @@ def run_all_services(options: UpOptions) -> int:
 def _bind_storage_ports(
     data: Path, options: UpOptions, listeners: ExitStack, timeout_seconds: float
 ) -> StoragePlan | None:
-    """Return the ports of the storage service, if it is enabled; raises OperatorError.
+    """Bind the storage service's port, and return all storage ports; None if storage is disabled.
 
-    The service's listening socket is added to ``listeners``, which keeps the socket open until the caller closes the
-    stack.
+    The socket stays open until the caller closes ``listeners``. Raises OperatorError.
     """
     if options.storage_port is None:
         return None
@@ -255,7 +254,7 @@ def check_database_url(url: str) -> None:
     """Raise UsageError unless this is a PostgreSQL URL without a password."""
     if not is_postgresql_url(url):
         raise UsageError(
-            f"{format_display_name(url)} is not the URL of a database", "write postgresql://USER@HOST/DATABASE"
+            f"{format_display_name(url)} is not the URL of a database", "use the form postgresql://USER@HOST/DATABASE"
         )
     parts = urlsplit(url)
     if parts.password is not None or "password" in parse_qs(parts.query):
@@ -399,13 +398,17 @@ def check_root_secrets_exist(plan: StartupPlan) -> None:
 
 
 def resolve_immutable_setting(name: str, requested: str | None, recorded: str | None, default: str) -> str:
-    """Return the recorded value of a setting, or else the option or default; raises ForbiddenError on a conflict."""
+    """Return the value of a setting that cannot change once the data directory has been created.
+
+    For a new directory, that is ``requested`` or else ``default``. For an existing one, it is ``recorded``, and
+    requesting another value raises ForbiddenError.
+    """
     if recorded is None:
         return requested or default
     if requested not in (None, recorded):
         raise ForbiddenError(
             f"this data directory was created for {name} {recorded}",
-            f"specify {recorded} as the first {name} or specify no {name}, or choose another directory with --data",
+            f"omit the {name}, specify {recorded} first, or choose another directory with --data",
         )
     return recorded
 

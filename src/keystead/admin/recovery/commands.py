@@ -169,9 +169,9 @@ def _load_or_create_module(directory: Path) -> Member:
 
 
 def list_modules_added_by_recovery(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
-    """Return the names of the new modules that an approved recovery step adds to the domain.
+    """Return the names of the security modules that an approved disaster recovery request adds to the domain.
 
-    Raises OperatorError if the request is not a recovery step, or if the modules are not in the data directory.
+    Raises OperatorError if the request is not part of a recovery, or if the modules are not in the data directory.
     """
     change = change_request.CODEC.decode(approved.request).change
     if isinstance(change, change_request.ReplaceDomainAttributes):
@@ -204,9 +204,9 @@ def create_offline_recovery_member(
 def write_proposed_sealing_key(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
-    """Export the offline recovery module's next public key to the file ``output``.
+    """Write the recovery member's proposed sealing key, a public key, to the file ``output``.
 
-    Future domain keys will be encrypted with this key. ``keystead domain request renew-holder`` reads the file.
+    Once a quorum approves it (``keystead domain request renew-holder``), domain keys are encrypted to this key.
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
         _write_response(output, member.propose_sealing_key(), ("renew-holder", f"file:{output}"), as_json=as_json)
@@ -292,7 +292,7 @@ def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) 
             yield member
         except Refusal as refusal:
             raise ForbiddenError(
-                f"the recovery member rejected the request: {refusal}",
+                f"the recovery member (the offline security module) rejected the request: {refusal}",
                 "check the domain's current state with 'keystead domain show', "
                 "and its recent changes with 'keystead domain history'",
             ) from None
@@ -309,7 +309,7 @@ def _lock_data_directory(data: Path) -> IO[bytes]:
 
 
 def _write_response(output: Path, response: Response, request: Sequence[str], *, as_json: bool) -> None:
-    """Write a response from the offline recovery module to a file, encoded as it would be on a module's socket."""
+    """Write the recovery member's response to a file, in the wire format that security modules use."""
     files.write_output(output, encode_reply(UNSOLICITED_CALL_NUMBER, response))
     if as_json:
         fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, PublicIdentity) else {}

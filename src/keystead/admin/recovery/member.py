@@ -49,7 +49,10 @@ class RecoveryMember:
         return ProposedSealingKeyResponse(self._membership.propose_sealing_key(b""))
 
     def confirm_sealing_key_destruction(self) -> SealingKeyDestructionResponse:
-        """Return a signed statement that the old private keys are destroyed; raises Refusal if the member is active."""
+        """Return a signed statement that this member's old sealing keys, which decrypted domain keys, are destroyed.
+
+        Raises Refusal for an active member, which destroys each old key itself when it installs a domain token.
+        """
         return SealingKeyDestructionResponse(self._membership.attest_sealing_key_destruction())
 
     def apply_approved_change(self, approved: ApprovedRequest, documents: DomainTokenFiles) -> int:
@@ -121,7 +124,7 @@ def create_offline_module(medium: Path, domain: DomainDirectory, passphrase: Sec
 
 
 def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
-    """Return the passphrase that decrypts the root secret stored in ``medium``, or the first one if none does."""
+    """Return the one of ``passphrases`` that decrypts the root secret in ``directory``, or else the first."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
@@ -137,7 +140,7 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
 
 @contextmanager
 def load_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Load the offline recovery module whose files are in ``medium``, and yield it; raises OperatorError."""
+    """Yield the recovery member (a security module that is kept offline) from ``directory``; raises OperatorError."""
     if not (medium / module_file.FILE_NAME).is_file():
         raise NotFoundError(
             f"{medium} does not contain the files of a recovery member",

@@ -121,7 +121,8 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
     if not yes and not confirm(question):
         raise ForbiddenError(
-            "giving up the lost changes needs your confirmation", "confirm on a terminal, or add --yes"
+            "you must confirm that the lost changes will be discarded permanently",
+            "confirm on a terminal, or add --yes",
         )
     epoch = _run_on_database(data, lambda database: lost_changes.accept_losses(database, HostClock().now()))
     if as_json:
@@ -166,7 +167,7 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
                 database
             ).read_data_format_level() < MIN_FORMAT_LEVEL_FOR_JOURNAL and not await _has_losses(database):
                 raise ForbiddenError(
-                    "changes are not recorded until the upgrade is finished",
+                    "lost changes cannot be detected until the Keystead upgrade is finished, which starts the journal",
                     format_command("upgrade", "finish", data=data),
                 )
             return await action(database)

@@ -29,10 +29,13 @@ class HealthReport(msgspec.Struct, frozen=True):
 def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool) -> int:
     """Print the health of the service that uses this configuration file, and return the exit status.
 
-    The status is DONE if the service is ready, WAITING if it runs but is not ready, and UNREACHABLE if it does not
-    respond. With ``live``, any response gives DONE. With ``newest_domain``, the file must configure a link service, and
-    that host's modules must also have the newest version of the domain. Raises OperatorError if the configuration has
-    no monitoring socket.
+    The exit status is 0 if the service is ready, ``WAITING`` if it is running but not ready, and ``UNREACHABLE`` if it
+    does not respond. With ``live``, any response counts as success.
+
+    With ``newest_domain``, the host's security modules must also have installed the latest domain change. ``config``
+    must then be the file of the link service, which connects the host to the others.
+
+    Raises OperatorError if the configuration has no monitoring socket.
     """
     health = query_health(config)
     if health.ready and newest_domain:

@@ -252,7 +252,7 @@ async def _query_other_hosts() -> list[HostReport]:
 
 
 async def _query_database_servers(repository: str) -> tuple[list[ServerReport], list[Problem]]:
-    """Return the servers of the built-in PostgreSQL cluster and their problems, if the hosts use it."""
+    """Return the servers of the built-in PostgreSQL cluster and their problems; both empty for any other database."""
     if not builtin_database.is_builtin_url(repository):
         return [], []
     (agent,) = (
@@ -391,10 +391,11 @@ def find_host_warnings(front_end: MonitoringReport) -> list[str]:
 
 
 def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
-    """Return warnings about the identity store.
+    """Return a warning for each of these problems with the identity store.
 
-    They report that it was rolled back, that no host has the key to decrypt its newest version, or that a single
-    encryption key still serves all purposes.
+    - It was rolled back.
+    - No host has the key to decrypt its newest version.
+    - Users, sessions and buckets are still encrypted with one shared key instead of separate keys.
     """
     values = {sample.metric: sample.value for sample in authentication.samples}
     warnings = []

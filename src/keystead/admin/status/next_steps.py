@@ -57,11 +57,11 @@ def find_problems(
     """Yield the problems of this host, most urgent first.
 
     ``components`` is the front end's health check by component; it is empty if the front end did not respond.
-    ``domain`` is None if the coordinator did not respond. ``isolation`` equals ``SHARED_UNIX_USER_MODE`` if ``keystead
+    ``domain`` is None if the coordinator did not respond. ``isolation`` equals ``SHARED_USER_ISOLATION`` if ``keystead
     up`` runs the services.
 
-    ``running`` lists the modules that accept connections. It also contains ``FRONT_END_OR_COORDINATOR_RUNNING`` if
-    either of those two does. A service that accepts connections but does not respond is slow rather than stopped.
+    ``running`` tells slow services from stopped ones: it lists those that still accept connections. Modules appear by
+    name, and the front end and the coordinator both appear as ``FRONT_END_OR_COORDINATOR_SENTINEL``.
     """
     has_supervisor = isolation == SHARED_UNIX_USER_MODE
     if not components and domain is None and FRONT_END_OR_COORDINATOR_RUNNING in running:
@@ -132,10 +132,10 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
 def find_systemd_service_problems(
     reports: Mapping[str, MonitoringReport | None], slow: Collection[str] = ()
 ) -> Iterator[Problem]:
-    """Yield a problem for each systemd service in ``reports`` that is down, slow or not ready.
+    """Yield a problem for each systemd service that is down, slow or not ready.
 
-    This covers the services that the front end and the coordinator do not monitor. ``slow`` lists the services that
-    accept connections but sent no report.
+    ``reports`` maps service names to health reports, for the services that the front end and the coordinator do not
+    monitor. ``slow`` lists the services that accept connections but sent no report.
     """
     for service, report in reports.items():
         unit = systemd_units.format_unit_name(service)

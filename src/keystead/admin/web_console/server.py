@@ -117,7 +117,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
     timeout = 10
 
     def do_GET(self) -> None:
-        """Serve a static file. These need no session, because they are the same for everyone."""
+        """Serve a static file. No session is required, because the files are the same for everyone."""
         try:
             self._require_header("Host", self.server.host)
             if self.path not in self.server.files:
@@ -198,4 +198,4 @@ class _RequestHandler(BaseHTTPRequestHandler):
         super().end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Log nothing, because any web page or local program can send requests here."""
+        """Disable request logging, so that web pages and local programs cannot write to the user's terminal."""

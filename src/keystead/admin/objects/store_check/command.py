@@ -122,7 +122,8 @@ async def _check_feature(store: ObjectStore, feature: S3Feature, buckets_left: l
     except ServiceError as error:
         if feature is S3Feature.OBJECTS:
             raise ForbiddenError(
-                f"cannot create the bucket {bucket.name}: {error.code}", "use the credentials of the storage service"
+                f"cannot create the bucket {bucket.name}: {error.code}",
+                "use --credentials to specify the storage service's access key for the object store",
             ) from None
         return [_describe_error(check, error) for check in checks]
     results: list[CheckResult] = []
