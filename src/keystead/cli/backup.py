@@ -64,9 +64,12 @@ def configure_continuous_backup(
     off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup. The target is not changed.")] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Enable continuous backup, which copies every change to a target within seconds. It persists across restarts."""
+    """Enable continuous backup, which copies every change to a target within seconds. The setting survives restarts."""
     if off == (to is not None) or (off and s3_settings is not None):
-        raise UsageError("a continuous backup needs either a target or --off", "pass either --to TARGET or --off")
+        raise UsageError(
+            "options are missing or conflict",
+            "use --to TARGET to enable continuous backup, or --off alone to disable it",
+        )
     from keystead.admin.backup.continuous import disable_continuous_backup, enable_continuous_backup
 
     if to is None:

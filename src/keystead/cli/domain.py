@@ -21,7 +21,7 @@ def show(
     domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the domain, and show its members, operators, quorum rules, domain keys, and who can decrypt those."""
+    """Verify the domain's signatures, and show its members, operators, quorum rules, domain keys and key holders."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_domain
 
@@ -45,7 +45,7 @@ def list_versions(
     domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List every domain version with its change, its signers, and the module that created its token."""
+    """List every domain version: what changed, who signed the change, and which module issued the version."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_history
 
@@ -75,7 +75,10 @@ def install_approved_change(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Install a change that a quorum has signed. A module creates the token, and the coordinator distributes it."""
+    """Install a change that a quorum has signed.
+
+    A module issues the new domain version; the coordinator sends it out.
+    """
     from keystead.admin.domain.installation import install_request_file
 
     raise typer.Exit(install_request_file(data, approved, signatures or [], key, module, as_json=as_json))

@@ -94,7 +94,7 @@ def add_domain_key(context: typer.Context) -> None:
 
 @app.command("retire-domain-key")
 def retire_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
-    """Stop decrypting with a domain key without destroying it. To undo this, use reinstate-domain-key."""
+    """Stop using a domain key for decryption. The key is not destroyed, and reinstate-domain-key undoes this."""
     from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import RetireDomainKey
 
@@ -120,7 +120,7 @@ def add_module(
         bool, typer.Option("--offline", help="Add the module as a recovery member, which stays offline.")
     ] = False,
 ) -> None:
-    """Add a security module. Compare its fingerprint with the one in the log on the module's host."""
+    """Add a security module. You must check the fingerprint shown against the log on the module's host."""
     from keystead.admin.domain.requests import request_member_addition
     from keystead.core.domain.state import MemberRole
 
@@ -134,7 +134,7 @@ def add_host(
     context: typer.Context,
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
-    """Add a host's security module and services. Compare the fingerprint shown with the one from keystead join."""
+    """Add a host's security module and services to the domain. Check the fingerprint against 'keystead join'."""
     from keystead.admin.provision.join_hosts import read_join_request
 
     _request_change(context, lambda *_: read_join_request(application)[1])
@@ -351,7 +351,7 @@ def recover(
         list[str] | None, typer.Option(help="A member to keep as a recovery member. Can be repeated.")
     ] = None,
 ) -> None:
-    """Continue with only the listed members. Use this if so many members are gone that normal changes fail."""
+    """Reduce the domain to the listed members. Use this if so many members are gone that normal changes fail."""
     from keystead.admin.domain.changes import build_change_to_recover_domain
 
     _request_change(

@@ -63,7 +63,7 @@ def decrypt(  # noqa: PLR0913, options of a command
     data: ClientDataOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Decrypt a file or pipe from keystead encrypt or an AWS Encryption SDK."""
+    """Decrypt a file or stream that was encrypted by 'keystead encrypt' or by an AWS Encryption SDK."""
     from keystead.admin.client.connection import CLIENT_PACKAGES, ConnectionOptions, require_packages
 
     require_packages(*CLIENT_PACKAGES)

@@ -161,7 +161,9 @@ def parse_kmip_options(
     if (certificate is None) != (key is None):
         raise UsageError("TLS needs a certificate and its key", "give both --kmip-tls-cert and --kmip-tls-key")
     if certificate is not None and names:
-        raise UsageError("there can be only one certificate", "give either --kmip-tls-cert or --kmip-tls-name")
+        raise UsageError(
+            "--kmip-tls-cert and --kmip-tls-name cannot be combined", "omit --kmip-tls-name to use your own certificate"
+        )
     for name in names or ():
         if _TLS_NAME_PATTERN.fullmatch(name) is None:
             raise UsageError(f"{name!r} is not a host name or address of up to 64 characters", "check --kmip-tls-name")
@@ -191,7 +193,7 @@ def accept_new_host(
     fingerprint: FingerprintOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Connect this host to a new host that a quorum has approved, so that it can use the new host's services."""
+    """Let this host connect to the services of a new host that a quorum has approved."""
     from keystead.admin.provision.join_hosts import accept_join_request
 
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))

@@ -148,7 +148,7 @@ def add_audit_archiver(
 
 @app.command("keystores")
 def add_key_store_service(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
-    """Add the key store service that /etc/keystead/key-stores.toml configures. Restarts dependent services in turn."""
+    """Add the key store service, configured in /etc/keystead/key-stores.toml. Dependent services restart one by one."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
     raise typer.Exit(

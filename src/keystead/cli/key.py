@@ -234,5 +234,7 @@ def reinstate(
 def _choose_one_file(sealed_key: Path | None, rsa_key: Path | None, rsa_option: str) -> Path:
     files = [file for file in (sealed_key, rsa_key) if file is not None]
     if len(files) != 1:
-        raise UsageError("this command needs exactly one key file", f"give either --sealed-key or {rsa_option}")
+        raise UsageError(
+            f"exactly one of the options --sealed-key and {rsa_option} is required", "see --help for the difference"
+        )
     return files[0]

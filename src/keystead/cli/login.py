@@ -72,7 +72,7 @@ def create_local_access_key(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Create an access key whose secret stays on this machine, for KMS keys that require their owner's signature."""
+    """Create an access key whose secret stays on this machine. A KMS key can require requests to be signed with it."""
     from keystead.admin.iam.signer import create_asymmetric_access_key
 
     raise typer.Exit(create_asymmetric_access_key(register, data, as_json=as_json))

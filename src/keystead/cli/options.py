@@ -86,6 +86,6 @@ def parse_unique_pairs(values: list[str] | None, option: str) -> dict[str, str]:
         if not name or not sign:
             raise UsageError(f"{text!r} is not a valid value for {option}", "write NAME=VALUE")
         if name in pairs:
-            raise UsageError(f"{option} names {name!r} twice", "give each name one value")
+            raise UsageError(f"{name!r} appears twice in {option}", "remove one of the two")
         pairs[name] = value
     return pairs

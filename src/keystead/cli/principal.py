@@ -213,7 +213,7 @@ def end_sessions(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke sessions on all hosts, including any sessions that were obtained with them."""
+    """Revoke temporary credentials on all hosts, including those obtained from them by assuming another role."""
     from keystead.admin.iam import revoke_sessions as revocation
 
     raise typer.Exit(revocation.revoke_sessions(data, name, before, as_json=as_json))
@@ -262,17 +262,17 @@ def show(
 
 @app.command("check")
 def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
-    """List the parts of policies that no request can ever match. Exits with 6 if there are any.
+    """List the parts of policies that can never match a request. The exit status is 6 if there are any.
 
-    Also lists statements that versions before 0.4 evaluated differently. These do not affect the exit status.
+    Also lists statements that Keystead evaluated differently before 0.4, which does not affect the exit status.
     """
     from keystead.admin.iam.principals import check_principals
 
     raise typer.Exit(check_principals(data, as_json=as_json))
 
 
-@app.command()
-def replace_keys(
+@app.command("replace-keys")
+def replace_encryption_keys(
     *,
     only: Annotated[
         list[KeyPurpose] | None,
@@ -290,14 +290,14 @@ def replace_keys(
     raise typer.Exit(replace_keys(data, only or (), end_sessions=end_sessions, as_json=as_json))
 
 
-@app.command()
-def reinstate(
+@app.command("reinstate")
+def restore_principals_from_backup(
     source: Annotated[Path, typer.Argument(help="Data directory with older principals, such as a restored backup.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Roll principals back to an older copy, on all hosts. Access keys revoked since then become valid again."""
+    """Restore all principals from an older data directory, on all hosts. Access keys revoked since then work again."""
     from keystead.admin.iam.sealing_keys import restore_identity_store
 
     raise typer.Exit(restore_identity_store(data, source, as_json=as_json))

@@ -40,7 +40,7 @@ def make_recovery_member(
     output: ResponseFileOption = Path("recovery.identity"),
     as_json: JsonOption = False,
 ) -> None:
-    """Create a passphrase-protected recovery member, and write its public identity to a file."""
+    """Create a recovery member: an offline, passphrase-protected security module. Writes its public keys to a file."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, create_offline_recovery_member
 
@@ -61,7 +61,7 @@ def propose_sealing_key(
     output: ResponseFileOption = Path("recovery.offer"),
     as_json: JsonOption = False,
 ) -> None:
-    """Export a new public key for the offline recovery member. Needed after drop-domain-key."""
+    """Propose a new public key for the recovery member. Run this after drop-domain-key, to replace the old key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_proposed_sealing_key
 
@@ -82,9 +82,9 @@ def confirm_sealing_key_destruction(
     output: ResponseFileOption = Path("recovery.destruction"),
     as_json: JsonOption = False,
 ) -> None:
-    """Destroy the member's old private keys for receiving domain keys, and write a signed confirmation.
+    """Destroy the recovery member's old sealing keys, and write a signed confirmation.
 
-    If the member was removed from the domain, its current key is destroyed too.
+    Sealing keys decrypt domain keys. If the member was removed from the domain, its current one is destroyed too.
     """
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_destruction_confirmation
@@ -124,7 +124,7 @@ def transfer_domain_keys(
     passphrase_file: PassphraseFileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Transfer the domain keys from the recovery member to the new modules. Run keystead up afterwards."""
+    """Transfer the domain keys from the offline recovery member to the new modules. Then run 'keystead up'."""
     from keystead.admin.recovery.commands import RecoveryMemberFiles, finish_recovery
 
     raise typer.Exit(finish_recovery(data, approved, RecoveryMemberFiles(medium, passphrase_file), as_json=as_json))

@@ -38,8 +38,8 @@ def show_progress(
     raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
 
 
-@app.command()
-def throttle(
+@app.command("throttle")
+def limit_rewrap_rate(
     limit: Annotated[int, typer.Argument(min=0, help="Keys per second; 0 for no limit.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

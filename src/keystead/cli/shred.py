@@ -24,7 +24,7 @@ def write_receipt(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create a signed receipt for a shredded key. The domain key that encrypted it must already be destroyed."""
+    """Create a signed receipt for a shredded key. This works only after the key's old domain key has been destroyed."""
     from keystead.admin.domain.shred_receipts import create_receipt
 
     raise typer.Exit(create_receipt(data, key_id, key, output, as_json=as_json))

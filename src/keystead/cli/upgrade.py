@@ -45,7 +45,7 @@ def finish(
 
 @app.command()
 def undo(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
-    """Remove this version's additions to the database. Run it before or after starting the older version again."""
+    """Remove this version's additions to the database, for a rollback. The older version may already be running."""
     from keystead.admin.provision.format_upgrade import undo_upgrade
 
     raise typer.Exit(undo_upgrade(data, as_json=as_json))
