@@ -40,7 +40,7 @@ def is_key_id(text: str) -> bool:
 
 
 def format_key_id(raw: bytes | bytearray, *, multi_region: bool) -> KeyId:
-    """Return the key id for 16 random bytes."""
+    """Format 16 random bytes as a key ID."""
     digits = raw.hex()
     if multi_region:
         return KeyId(f"{MULTI_REGION_PREFIX}{digits}")

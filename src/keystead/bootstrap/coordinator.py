@@ -104,8 +104,7 @@ def build_rotation_components(
 ) -> DomainKeyRotationComponents:
     """Construct the components that rotate domain keys.
 
-    Also makes the coordinator check each domain change with the rotator, which rejects those that conflict with a
-    rotation.
+    Also makes the coordinator reject domain changes that conflict with a rotation.
     """
     identity = load_operator_identity(configuration.operator_key)
     frame_client = ModuleBatchClient(
@@ -134,7 +133,7 @@ def build_rotation_components(
 
 
 def serve(config: Path) -> int:
-    """Run the coordinator until a signal stops it; it resumes unfinished installations at its next start."""
+    """Run the coordinator until a signal stops it. An interrupted domain change is resumed at the next start."""
     harden_process(strict=False)
     configuration = load_config_with_peer_addresses(config, CoordinatorConfiguration)
     run_event_loop(_serve(config, configuration))
@@ -352,7 +351,7 @@ class _LeaderComponents:
         )
 
     def stop(self) -> None:
-        """Cancel the background tasks and the installers."""
+        """Cancel the background tasks, including those that install domain tokens on the modules."""
         for task in self._background_tasks:
             task.cancel()
         self._installers.stop()

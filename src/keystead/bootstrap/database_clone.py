@@ -80,7 +80,10 @@ def _move_data_directory_aside(data: Path, target: Path, programs: Path, log: Se
 
 
 def _trim_write_ahead_log(data: Path, programs: Path) -> None:
-    """Remove the write-ahead log before the last checkpoint: up to a gigabyte that was kept only for standbys."""
+    """Delete write-ahead log files that are older than the last checkpoint.
+
+    They take up to a gigabyte, and were kept only for standbys.
+    """
     if (data / "backup_label").exists():  # then recovery begins earlier
         return
     control = subprocess.check_output([programs / "pg_controldata", data], env={"LC_ALL": "C"}, text=True)  # noqa: S603

@@ -289,10 +289,10 @@ def _get_listener(configuration: schema.CryptographyConfiguration, shared: _Shar
 def _choose_authentication_services(
     configuration: schema.CryptographyConfiguration, number: int
 ) -> tuple[str, Sequence[str]]:
-    """Return the address of this front end's preferred authentication service, and those of its fallbacks.
+    """Return the address of this front end's preferred authentication service, and the fallback addresses.
 
-    A host's front ends are spread evenly over its authentication services. Those may start later than the front end, so
-    this is re-evaluated at every configuration poll.
+    A host's front ends are spread evenly over its authentication services. The choice is repeated at every
+    configuration poll, because an authentication service may start later than the front end.
     """
     local = unix.list_worker_addresses(configuration.authentication)
     first = (number - 1) % len(local)

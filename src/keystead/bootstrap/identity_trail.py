@@ -26,8 +26,8 @@ def format_trail_directory_name(operator: OperatorId) -> str:
 def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityAuditTrail]:
     """Open the authentication service's audit trail, to be signed with ``key``.
 
-    Each signing key has its own audit trail below ``directory``. A file in ``domain_directory`` determines which data
-    formats may be written.
+    Each signing key has its own audit trail below ``directory``. The format level, which limits the record formats that
+    the trail may use, is read from ``domain_directory``.
     """
     trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public_key))
     log = HostLog(trail_directory)
@@ -46,7 +46,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
 def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> AuditTrailViewForArchiver:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
-    A file in ``domain_directory`` determines which data formats may be written.
+    The trail appears empty until the format level, read from ``domain_directory``, is high enough for it.
     """
     trail_directory, domain_disk = (
         directory / format_trail_directory_name(derive_operator_id(key.public_key)),

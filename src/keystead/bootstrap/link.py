@@ -166,8 +166,8 @@ def _reject_exposed_root_secret_sockets(configuration: LinkConfiguration) -> Non
         path = parse_socket_path(address)
         if _ROOT_SECRET_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
-                f"the socket of {service} serves security modules' root secrets, which must never leave their host",
-                "remove it from the configuration field 'offers'",
+                f"{service} has the root secrets of security modules, which must never leave their host",
+                f"remove {service} from 'offers', the configuration field that lists the services open to other hosts",
             )
 
 

@@ -263,7 +263,7 @@ async def _open_root_secret_in_hsm(
 ) -> AsyncIterator[RootSecretStorage]:
     if not configuration.device:
         raise UsageError(
-            "no hardware security module is configured for the module's root secret",
+            "no HSM is configured, although root_slot is set to store this module's root secret in one",
             "set the configuration field 'device' to the address of the service that accesses this module's HSM",
         )
     client = DeviceClient(configuration.device)
@@ -296,8 +296,8 @@ async def _open_root_secret_in_memory(
 ) -> AsyncIterator[RootSecretStorage]:
     if RootSecretsInFiles(disk, randomness).load_secrets():
         raise OperatorError(
-            "the module's root secret is in a file and cannot be moved to memory: copies of the disk may contain it",
-            'add a new module with root_slot = "memory", and remove this one',
+            "cannot switch this module's root secret from a file to memory: old disk images could still reveal it",
+            'replace this module with a new one whose configuration has root_slot = "memory"',
         )
     if not configuration.keepers:
         raise UsageError(

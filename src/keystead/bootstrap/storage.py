@@ -190,7 +190,7 @@ def _create_maintenance_tasks(
 def _create_connection_tasks(
     config: Path, regions: Sequence[ServedRegion], authentication: AuthenticationClient, log: ServiceLog
 ) -> list[_BackgroundTask]:
-    """Return the tasks that maintain the connections to other services, and reload their addresses."""
+    """Return the background tasks that stay connected to other services and watch for changes of address."""
     update_modules = service_config.create_module_address_updater({served.region: served.pool for served in regions})
 
     def apply_configuration(reloaded: schema.StorageConfiguration) -> None:

@@ -74,7 +74,7 @@ def reject_production_directory(data: Path) -> None:
 
 
 def write_credentials(data: Path, credentials: RootCredentials) -> None:
-    """Store the root user's access key, readable only by this user."""
+    """Store the access key of the account's root user, in a file that only the current Unix user can read."""
     HostDisk(data).write(str(CREDENTIALS_FILE), msgspec.json.encode(credentials))
 
 
@@ -167,7 +167,8 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
         return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
     except msgspec.DecodeError as error:
         raise OperatorError(
-            f"{path} is damaged: {error}", "restore it from a backup, or start keystead again"
+            f"{path} is damaged: {error}",
+            "restart Keystead, which rewrites this file" if kind is Endpoint else "restore the file from a backup",
         ) from None
     except (FileNotFoundError, NotADirectoryError):
         raise NotFoundError(

@@ -31,8 +31,8 @@ def require_tls_unless_loopback(host: str, *, tls: bool) -> None:
         loopback = host == "localhost"
     if not loopback:
         raise ForbiddenError(
-            f"{host} can be reached from other hosts, which needs TLS",
-            "give --tls-cert and --tls-key, or listen on 127.0.0.1",
+            f"the service needs TLS because {host} can be reached from other hosts",
+            "specify --tls-cert and --tls-key, or listen on 127.0.0.1",
         )
 
 
@@ -51,8 +51,8 @@ def bind_listener(
 ) -> socket.socket:
     """Return a listening socket, waiting up to ``timeout_seconds`` for a port that is in use.
 
-    Raises OperatorError with ``next_step`` if the port is in use or not permitted, or if the address is not this
-    host's.
+    Raises OperatorError if the port stays in use, permission is denied, or the address is not this host's.
+    ``next_step`` is the hint in that error.
     """
     host = resolve_listen_address(host)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET

@@ -139,9 +139,8 @@ def get_free_capacity(directory: Path) -> int:
 def _compute_reserved_disk_bytes(disk_bytes: int) -> int:
     """Return the bytes that must stay free on a disk of this size.
 
-    To reclaim the space of deleted objects, SeaweedFS copies their volume, and needs space for all of it. It stops
-    storing at 1 % free space by itself, but checks only once a minute. The audit trails on the same disk also need
-    space.
+    SeaweedFS needs space to copy a whole volume when it reclaims deleted objects, and the audit trails share the disk.
+    SeaweedFS has its own limit of 1 % free space, but checks that limit only once a minute.
     """
     return max(disk_bytes // 100, _MIN_RESERVED_DISK_BYTES)
 
@@ -155,9 +154,9 @@ def _compute_volume_megabytes() -> int:
 
 
 def choose_ports(data: Path) -> tuple[int, ...]:
-    """Return the ports of the previous start in this data directory if they are free, or else other free ports.
+    """Return the ports that SeaweedFS used last time in this data directory if they are free, or else new ones.
 
-    SeaweedFS names files after its ports. With the same ports, it removes the files that it left when it was killed.
+    SeaweedFS names some files after its ports. Reusing the ports lets it clean up such files after a crash.
     """
     former = HostDisk(data / OBJECT_STORE_DIRECTORY).read(_PORTS_FILE)
     with ExitStack() as held:

@@ -32,10 +32,11 @@ class TrustedOwners(msgspec.Struct, frozen=True):
 
     @classmethod
     def for_current_user(cls) -> "TrustedOwners":
-        """Return this user and root, with their groups.
+        """Return the current user and root, with their groups.
 
-        The user's primary group is trusted: systems that make new directories group-writable give each user a private
-        group. The owner of ``/`` counts as root, because root has an ID other than 0 in a user namespace.
+        Trusting the user's primary group is safe, because systems that make new directories group-writable give each
+        user a private group. The owner of ``/`` also counts as root: in a user namespace, the host's root user does not
+        appear as UID 0.
         """
         root = Path("/").stat()
         return cls({0, root.st_uid, os.geteuid()}, {0, root.st_gid, os.getegid()})
@@ -163,9 +164,9 @@ def read_regular_file(path: Path, directory: int | None = None) -> bytes:
 
 
 def read_shared_file(path: Path) -> bytes:
-    """Read a file in a directory that others can write to; raises OSError, also for a named pipe.
+    """Read a file in a directory that others can write to; raises OSError.
 
-    Opening such a pipe normally could block forever.
+    A named pipe is rejected, because waiting for its writer could block forever.
     """
     return _read_and_close(os.open(path, _READ_FLAGS), path)
 

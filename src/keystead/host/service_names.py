@@ -105,7 +105,7 @@ def write_hsm_configuration(module: Path, device: schema.HardwareSecurityModule)
 
 
 def detect_root_secret_storage(module: Path) -> Literal["file", "memory", "pkcs11"]:
-    """Return where a module stores its root secret (the key of its state file). This never changes for a module."""
+    """Return where a module stores the root secret that encrypts its state file. This never changes for a module."""
     if (module / HSM_CONFIG_FILE).exists():
         return "pkcs11"
     return "memory" if (module / schema.ROOT_SECRET_ID_FILE).exists() else "file"
@@ -128,7 +128,7 @@ class ModuleList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def read_module_list(data: Path) -> tuple[str, ...]:
     """Return the names in the module list file; raises OperatorError.
 
-    If that file does not exist, returns ``DEFAULT_MODULES``.
+    If that file does not exist, returns ``DEFAULT_MODULE_NAMES``.
     """
     path = data / MODULE_LIST_FILE
     if not path.exists():

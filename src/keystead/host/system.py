@@ -51,9 +51,9 @@ class HostClock:
 
 
 def read_cpu_run_and_wait_seconds() -> float:
-    """Return how long the main thread has run on a CPU, or waited for one, in total.
+    """Return the main thread's CPU time plus the time that it has spent waiting for a CPU.
 
-    This shows whether it has more work than it can handle, even under a CPU quota (proc(5), ``schedstat``).
+    The sum shows whether the thread is overloaded, even under a CPU quota (proc(5), ``schedstat``).
     """
     try:
         used, waited, _ = _SCHEDSTAT_FILE.read_text().split()
@@ -198,8 +198,8 @@ class HostLog:
     def start_file(self, number: int, content: bytes) -> None:
         """Atomically create a new log file with this content; later appends go to it.
 
-        The new file is durable on return. The previous file ends with its last successful ``append``. If the disk is
-        full or fails, raises the audit write error ``NotWrittenDown``.
+        The new file is durable on return. The previous file is truncated after its last successful ``append``. Raises
+        NotWrittenDown if the disk is full or fails.
         """
         with _translate_disk_errors():
             self.close()
@@ -259,7 +259,7 @@ class HostLog:
         self._forget_file(number)
 
     def get_disk_usage(self) -> LogDiskUsage:
-        """Return the number and modification time of the oldest log file, and the used and free disk space.
+        """Return the oldest log file's sequence number and modification time, and the used and free disk space.
 
         Files that have been deleted since they were listed are skipped.
         """

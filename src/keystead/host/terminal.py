@@ -60,7 +60,7 @@ def print_json(report: object) -> None:
 
 
 def stream_lines(lines: Iterable[str]) -> bool:
-    """Write lines to standard output as they come; return False if its reader closed it."""
+    """Write lines to standard output as they come; return False on a broken pipe."""
     try:
         sys.stdout.writelines(_format_lines((line,)) for line in lines)
         sys.stdout.flush()

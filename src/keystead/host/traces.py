@@ -26,7 +26,7 @@ def check_tracing_packages_installed(environment: Mapping[str, str]) -> str:
 
 
 def describe_missing_packages() -> str:
-    """Return a message that traces are not sent, with the command that installs the packages."""
+    """Return a warning that tracing is off because OpenTelemetry is missing, with the command to install it."""
     return (
         "no traces are sent, because OpenTelemetry is not installed: "
         f"run {format_install_command('traces', *_OPENTELEMETRY_PACKAGES)}"

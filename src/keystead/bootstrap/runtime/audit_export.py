@@ -25,9 +25,9 @@ async def serve_audit_trail(
 ) -> AsyncIterator[None]:
     """Serve an audit trail to the archiver while the context is active.
 
-    ``on_refusal`` is called for each rejected request and ``on_removal`` for each removed audit file, to log them.
-    ``connection`` creates the handler of a connection from the arguments of ArchiverConnection; a custom handler may
-    also serve other clients.
+    ``on_refusal`` is called for each rejected request and ``on_removal`` for each removed audit file, to log them. To
+    serve other clients too, pass a custom handler factory as ``connection``. It must accept the same arguments as
+    ArchiverConnection.
     """
     if configuration.audit_listen is None:
         yield

@@ -27,10 +27,11 @@ async def serve_monitoring(
     group_may_connect: bool = False,
     number: int = 1,
 ) -> AsyncIterator[None]:
-    """Serve health and metrics while the context is active, on a Unix socket and a loopback port, if given.
+    """Serve health and metrics while the context is active.
 
-    ``read`` returns the service-specific report. ``number`` is this process's worker number; worker 1 serves the port
-    for all workers. Raises OperatorError if the socket or port cannot be used.
+    ``monitoring`` is a Unix socket address and ``port`` a loopback port; each is optional. ``read`` returns the
+    service-specific report. ``number`` is this process's worker number. Only worker 1 listens on the port, and it
+    reports for all workers. Raises OperatorError if the socket or port cannot be used.
     """
     started = clock.now() / 1000
 

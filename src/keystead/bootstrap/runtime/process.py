@@ -164,7 +164,7 @@ def arm_failpoints(environment: Mapping[str, str]) -> None:
     ):
         raise OperatorError(
             f"{FAILPOINT_VARIABLE}={chosen} does not name a failpoint",
-            f"unset {ENABLE_FAILPOINTS_VARIABLE}: it is only for tests",
+            f"correct {FAILPOINT_VARIABLE}, or unset {ENABLE_FAILPOINTS_VARIABLE} to turn off this test-only feature",
         )
     failpoints.set_failpoint_hook(
         _create_failpoint_handler(

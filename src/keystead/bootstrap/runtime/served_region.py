@@ -153,6 +153,6 @@ async def require_readable_repository(repository: str) -> None:
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot read the key repository {format_display_name(repository)}: {error}",
-            "check that the database is reachable from here, and that the coordinator runs: it creates the tables",
+            "check that the database is reachable, and that the coordinator, which creates the tables, is running",
             is_transient=True,  # the coordinator creates it when it starts
         ) from None

@@ -54,8 +54,8 @@ def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[R
     found = {Region(region.region): load_pinned_domain(region.domain_directory, region.domain) for region in regions}
     if not found or len(found) < len(regions) or not all(map(is_region, found)):
         raise OperatorError(
-            "the configuration field regions is empty, or has an invalid or repeated name",
-            "write each region once, such as us-east-1",
+            "the configuration field 'regions' is empty, or has an invalid or repeated name",
+            "list each region once, with a name such as us-east-1",
         )
     return found
 

@@ -149,7 +149,7 @@ def _describe_exit(child: _Child) -> str:
 
 
 def _is_listening(spec: ProcessSpec) -> bool:
-    """Return whether a process is listening on its socket, which is also true of a suspended (SIGSTOP) process."""
+    """Return whether a process's socket accepts connections. It does even while the process is stopped by SIGSTOP."""
     if spec.socket is None:
         return True
     with socket.socket(socket.AF_UNIX) as probe:

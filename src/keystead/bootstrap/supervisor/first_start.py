@@ -76,11 +76,11 @@ async def create_domain(
     randomness: Randomness,
     quorum: int | None = None,
 ) -> bytes:
-    """Create a domain, and return its first state (the genesis), signed by all modules and initial operators.
+    """Create a domain, and return its genesis document, signed by all modules and initial operators.
 
     ``modules`` maps module names to clients. The modules must not have a domain yet, and all of them join the new one.
-    ``pin`` writes the domain ID into their configuration before they sign. ``quorum`` is the number of people who must
-    sign a change; by default all of them.
+    The callback ``pin`` must write the domain ID into their configuration; it is called before they sign. ``quorum`` is
+    the number of human operators who must sign a change. By default, every one must sign.
     """
     members = [
         _build_domain_member(name, await client.send_admin_request(messages.Identify()))
@@ -124,7 +124,7 @@ async def propose_first_domain_key(
     clock: Clock,
     randomness: Randomness,
 ) -> bytes:
-    """Have a module create domain token version 1, which adds the first domain key; return it for installation."""
+    """Have a module generate the first domain key, and return the domain token (signed domain state) that adds it."""
     state = genesis.verify_genesis(encoded_genesis)
     request = change_request.CODEC.encode(
         ChangeRequest(
@@ -171,7 +171,7 @@ def _build_quorum_rules(founders: tuple[InitialOperator, ...], quorum: int | Non
 
 def _build_domain_member(name: str, response: messages.Response) -> Member:
     if not isinstance(response, messages.PublicIdentity):
-        raise FormatError("unexpected response from the module: expected its identity")
+        raise FormatError("unexpected response from the module: expected its public keys")
     return Member.from_public_keys(
         name, IdentityPublicKey(ed25519=response.ed25519, mldsa65=response.mldsa65), response.sealing, response.slot
     )
@@ -225,10 +225,9 @@ async def run_first_start(
     network: Network,
     randomness: Randomness,
 ) -> Installation:
-    """Initialize a region: create its domain, install the first domain token, and leave its services running.
+    """Create a region's domain and its first domain key, and leave its security modules and coordinator running.
 
-    These services are the security modules and the coordinator. There is no timeout here, because processes start
-    slowly on a busy host; the caller limits the total time.
+    There is no timeout here, because processes start slowly on a busy host; the caller limits the total time.
     """
     modules = service_names.list_initial_modules(plan.modules)
     _start_modules(modules, plan, location, supervisor)

@@ -101,9 +101,9 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
 
 
 def initialize_data_directory(plan: StartupPlan, start: FirstStart[T]) -> T:
-    """Initialize a new data directory by calling the function ``start``; raises OperatorError.
+    """Initialize a new data directory with the callback ``start``, then stop any services that it started.
 
-    Any services that were started for this are stopped again.
+    Raises OperatorError.
     """
     harden_process(strict=False)
     os.chdir(plan.data)
@@ -206,8 +206,8 @@ async def _await_startup(
 ) -> T:
     """Await a coroutine that starts services, and return its result.
 
-    If a timeout is given, startup fails as soon as a service reports an error that only an operator can fix. Without a
-    timeout, every service is restarted until it succeeds.
+    With a timeout, raises OperatorError when the time is up, or as soon as a service reports an error that only an
+    operator can fix. Without one, failing services are restarted indefinitely.
     """
     if timeout_seconds is None:
         supervisor.startup_error.cancel()

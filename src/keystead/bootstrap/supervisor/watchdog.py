@@ -61,7 +61,10 @@ class Watchdog:
         """If a shell started this process with ``exec``, these are the shell's children, which are not waited for."""
 
     def run(self) -> int:
-        """Return the exit status after the child exits cleanly or cannot start, or after a signal stops both."""
+        """Run the supervisor, restart it whenever it crashes, and return the exit status.
+
+        Returns when the supervisor exits cleanly or fails during startup, or when a signal arrives.
+        """
         for number in self._handled:
             signal.signal(number, self._on_signal)
         adopt_orphans()
@@ -92,8 +95,8 @@ class Watchdog:
     def _wait_for_orphans(self) -> None:
         """Wait until all processes of the dead supervisor have exited, or until the timeout.
 
-        The kernel kills them when the supervisor dies, which takes a moment, and the restarted services need the same
-        files.
+        The kernel kills them when the supervisor dies, but they take a moment to exit. Until then they hold files that
+        the restarted services need.
         """
         deadline = time.monotonic() + ORPHAN_EXIT_TIMEOUT_SECONDS
         while (left := _list_child_pids() - self._preexisting_children) and time.monotonic() < deadline:

@@ -21,7 +21,7 @@ def configure_host_for_new_service(
     without_service: production.ProductionSettings,
     with_service: production.ProductionSettings,
 ) -> dict[str, msgspec.Struct]:
-    """Return the configuration of a new service, and of each existing service that changes, by name."""
+    """Return the configurations to write, keyed by service name: the new service's and any that must be updated."""
     before, after = production.build_configurations(without_service), production.build_configurations(with_service)
     changed = {
         name: _apply_generated_changes(current[name], before[name], after[name])

@@ -159,7 +159,7 @@ def _configure_link_service(
 
 
 def get_canonical_service_name(service: str) -> str:
-    """Return the name under which a service stores its files and is reached by other pods.
+    """Return the name that a service uses for its directory and its address.
 
     The standby authentication service uses the name of the primary one. Every other service uses its own name.
     """

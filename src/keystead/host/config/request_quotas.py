@@ -39,13 +39,13 @@ def compute_rates(configured: Mapping[str, float], front_ends: int = 1) -> dict[
 
 
 def compute_shared_rate(configured: Mapping[str, float], quota: str) -> float:
-    """Return the rate of one quota that several operations share; raises like ``compute_rates``."""
+    """Return the rate limit of a quota that several operations share; raises UsageError for an invalid quota."""
     _check_rates(configured)
     return _choose_rate(configured, quota, SHARED_QUOTA_RATES[quota])
 
 
 def compute_sts_and_iam_rate_limits(configured: Mapping[str, float]) -> dict[str, float]:
-    """Return the rates of the AWS STS and AWS IAM quotas; raises like ``compute_rates``."""
+    """Return the rates of the AWS STS and AWS IAM quotas; raises UsageError for an invalid quota."""
     _check_rates(configured)
     return {name: _choose_rate(configured, name, default) for name, default in IDENTITY_RATES.items()}
 

@@ -356,8 +356,8 @@ def configure_key_stores(
 ) -> config_schema.KeyStoresConfiguration:
     """Return the configuration of a region's key store service.
 
-    ``database_url`` is empty without a shared database. ``authentication`` is the address of the authentication
-    service, which all regions of a host share.
+    ``database_url`` is the URL of the shared database, or empty if there is none. ``authentication`` is the address of
+    the authentication service, which all regions of a host share.
     """
     return config_schema.KeyStoresConfiguration(
         directory=str(paths.state / service_names.KEY_STORE_SERVICE),

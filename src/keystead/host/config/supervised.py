@@ -159,7 +159,7 @@ def _list_enabled_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> 
 def _configure_service(
     service: Service, served: RegionSpec, plan: StartupPlan, regions: Sequence[RegionSpec]
 ) -> msgspec.Struct:
-    """Return the configuration of a service that runs in one region's directory. ``served`` describes the region."""
+    """Return the configuration of a service that runs in the directory of ``own_region``."""
     region, database = served.build_local_configuration(), served.repository or ""
     all_regions = [
         other.build_shared_configuration(key_stores=plan.key_stores is not None, events=plan.events)
