@@ -117,9 +117,10 @@ def build_request_condition_values(
 def build_permission_condition_values(
     request: ObjectRequest, access: RequiredS3Permission, bucket: Bucket | None
 ) -> dict[str, ConditionValue]:
-    """Return the condition keys for one permission on this bucket.
+    """Return the condition key values with which one required permission is evaluated.
 
-    A request's headers describe the object that it creates, so they do not apply to the source of a copy.
+    If the permission is for the source of a copy, the request's headers and parameters are left out, because they
+    describe the new object.
     """
     values: dict[str, ConditionValue] = {}
     if not access.in_source:
@@ -138,10 +139,9 @@ def list_conditions_inherited_from_upload(
 ) -> Iterator[dict[str, ConditionValue]]:
     """Yield the sets of condition keys that a request may inherit from its multipart upload.
 
-    Requests for parts carry no encryption or ACL headers, so a policy that requires such headers would deny them. The
-    headers were sent and authorized with CreateMultipartUpload, but are not stored. Each yielded set is one
-    possibility: the encryption header was absent, ``AES256``, or named the KMS key of the data key. The request is
-    allowed if it is allowed with any of these sets.
+    A policy may require encryption or ACL headers, but only CreateMultipartUpload carries them, and they are not
+    stored. So each set is a combination of headers that could have been sent then: no encryption header, ``AES256``, or
+    ``aws:kms`` with the upload's KMS key. The request is allowed if the policy allows any one of the sets.
     """
     if request.operation.name not in _UPLOAD_PART_OPERATIONS or access.in_source:
         return

@@ -41,10 +41,10 @@ class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
     def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataUpdate":
-        """Return this record with ``new``, a re-encrypted copy of the data key, at the front of ``data_keys``.
+        """Return this record with a re-encrypted data key added at the front of ``data_keys``.
 
-        Copies under older versions of the same KMS key are kept, one per version, because a key database restored from
-        a backup may lack the newest version.
+        One copy of the data key is kept for each older version of the same KMS key, because a key database restored
+        from a backup may lack the newest version.
         """
         former = [
             data_key
@@ -66,7 +66,10 @@ def build_path_of_updated_bucket_marker(bucket: str) -> str:
 
 
 def build_prefix_for_metadata_updates(name: ObjectName) -> str:
-    """Return the path prefix of the metadata update records of an object key, or of a bucket if the key is empty."""
+    """Return the path prefix under which an object's metadata updates are stored.
+
+    If ``name.key`` is empty, the prefix covers the whole bucket.
+    """
     digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{METADATA_UPDATES_PREFIX}{name.bucket}/{digest}"
 

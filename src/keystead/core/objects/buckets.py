@@ -24,6 +24,7 @@ DEFAULT_KEY_ALIAS: Final = STORAGE_KEY_ALIAS
 _FORMAT_BYTE_BEFORE_KEY_ROTATION: Final = b"\x01"
 """Format byte of a record that is encrypted under generation 1 of the bucket key, the only one that version 0.2 has."""
 _FORMAT_BYTE_AFTER_KEY_ROTATION: Final = b"\x02"
+"""Format byte of a record that has one encrypted copy for each of several generations of the bucket key."""
 _MAX_BYTES_OF_OLD_RECORD_COPIES: Final = 32_768
 """Size limit for the copies of a record under former keys. It is needed because the whole record is sent to the
 authentication service with every request for the bucket.
@@ -97,10 +98,10 @@ _copies_codec: Final[StrictCodec[tuple[_SealedBucketRecord, ...]]] = StrictCodec
 
 
 def encrypt_bucket_record(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previous: bytes = b"") -> bytes:
-    """Encrypt and authenticate a bucket record under the newest key, as the replacement for ``previous``.
+    """Encrypt and authenticate a bucket record under the newest key.
 
-    The result also includes the copies in ``previous`` that are encrypted under older keys. An installation restored
-    from an older backup has only those keys, and must still be able to read the records in the object store.
+    ``previous`` is the stored record that this one replaces. Its ciphertexts under older keys are carried over, so that
+    a deployment restored from a backup that lacks the newest key can still read the record.
     """
     generation, nonce = keys[0].generation, randomness.generate_bytes(NONCE_BYTES)
     sealed = seal(

@@ -117,7 +117,7 @@ def list_policy_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
 def find_unsupported_condition_keys(
     document: PolicyDocument, service: str = _S3_CONDITION_KEY_PREFIX
 ) -> tuple[str, ...]:
-    """Return the condition keys with this service prefix that a policy uses and that S3 requests do not support."""
+    """Return a policy's condition keys that start with ``service`` but are not supported for S3 requests."""
     return tuple(
         key
         for key in list_policy_condition_keys(document)

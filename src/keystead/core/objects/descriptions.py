@@ -149,7 +149,10 @@ def check_tags(tags: Mapping[str, str]) -> None:
 
 
 def parse_bucket_tags(document: bytes) -> dict[str, str]:
-    """Return the new tags of a bucket; raises ServiceError MalformedXML, BadRequest for too many, or InvalidTag."""
+    """Parse and validate the tags for a bucket.
+
+    Raises ServiceError: MalformedXML, InvalidTag, or BadRequest if there are too many tags.
+    """
     tags = parse_tagging_document(document)
     if len(tags) > _MAX_BUCKET_TAGS:
         raise ServiceError("BadRequest", f"Bucket tag count cannot be greater than {_MAX_BUCKET_TAGS}")

@@ -50,20 +50,23 @@ def compute_encrypted_stream_size(size: int) -> int:
 
 
 def compute_stream_plaintext_size(stored: int) -> int:
-    """Return the size of a stream's plaintext; raises FormatError if no stream has this size."""
+    """Return the plaintext size of an encrypted stream that is ``stored`` bytes long.
+
+    Raises FormatError if no plaintext encrypts to that length.
+    """
     size = stored - STREAM_HEADER_BYTES - AUTH_TAG_BYTES * max(1, -(-stored // SEGMENT_BYTES))
     if size < 0 or compute_encrypted_stream_size(size) != stored:
-        raise FormatError(f"an encrypted part of an object cannot be {stored} bytes long")
+        raise FormatError(f"an object part has an invalid size: no plaintext encrypts to {stored} bytes")
     return size
 
 
 def compute_object_size(size: int) -> int:
-    """Return the stored size of an object for a plaintext size. It does not depend on the number of parts."""
+    """Return the stored size of an object with ``size`` bytes of plaintext, however many parts it has."""
     return size + _compute_overhead(size)
 
 
 def _compute_overhead(size: int) -> int:
-    """Return how much larger a stored object is than its plaintext. It covers the streams and manifest of all parts."""
+    """Return how many bytes encryption adds to an object, allowing for the most parts that it could have."""
     parts = min(size // MIN_PART_BYTES + 1, MAX_PARTS)
     return (
         AUTH_TAG_BYTES * -(-size // SEGMENT_PLAINTEXT_BYTES) + _OVERHEAD_PER_PART_BYTES * parts + _FIXED_OVERHEAD_BYTES

@@ -60,7 +60,7 @@ def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
 
 
 def check_bucket_policy(document: PolicyDocument, bucket: str) -> None:
-    """Raise MalformedPolicyDocumentException for a statement that Amazon S3 rejects in a new policy of this bucket."""
+    """Raise MalformedPolicyDocumentException if Amazon S3 would reject this policy for the bucket."""
 
     def check(statement: Statement) -> None:
         _require_bucket_resources(statement.resources, bucket)
