@@ -33,7 +33,7 @@ def format_token_file_name(version: int) -> str:
 
 
 def name_file_for_promise_to_install(version: int, member: ModuleId) -> str:
-    """Return the name of the file with a module's signed promise to install the domain token of this version."""
+    """Return the name of the file that holds a module's promise to install this version of the domain token."""
     return f"promise-{version:08d}-{member.hex()}"
 
 
@@ -69,7 +69,7 @@ class DomainTokenFiles:
         self._disk = disk
 
     def publish_pending_token(self, token: bytes) -> None:
-        """Store the domain token whose installation is starting, replacing the previous one."""
+        """Store the domain token that the coordinator is about to send to the modules, replacing the previous one."""
         _write_if_changed(self._disk, PENDING_DOMAIN_TOKEN_FILE, token)
 
     def remove_pending_token(self) -> None:
@@ -87,15 +87,15 @@ class DomainTokenFiles:
 
     @property
     def pending_domain_token(self) -> bytes | None:
-        """The domain token that the coordinator most recently began to install on the security modules, or None.
+        """The last domain token that the coordinator started to send to the security modules, or None.
 
-        The token is still returned after its installation has finished.
+        The token may no longer be pending, because its file remains after the modules have installed it.
         """
         return self._disk.read(PENDING_DOMAIN_TOKEN_FILE)
 
     @property
     def format_level(self) -> int:
-        """The number that determines the newest data formats that this deployment's services may write."""
+        """The deployment's format level, which limits the data formats that services may write."""
         return read_data_format_level(self._disk)
 
     def read_domain_token(self, version: int) -> bytes | None:

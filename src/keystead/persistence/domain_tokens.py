@@ -103,7 +103,7 @@ class SqlTokenRepository(TokenRepository):
             )
 
     async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
-        """Record that a module has installed a domain token."""
+        """Record that a security module has switched to this version of the domain's state."""
         with mark_durable_write(DurableWriteKind.INSTALLATION):
             await self._database.write(
                 lambda transaction: transaction.execute(MARK_TOKEN_INSTALLED_ON_MODULE_SQL, (token, member, now))

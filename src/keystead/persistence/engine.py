@@ -32,7 +32,7 @@ def format_display_name(repository: str) -> str:
 
 
 def open_database(repository: str) -> Database:
-    """Return the database of a repository, which connects when it is used."""
+    """Return a client for the repository's database. The client connects on first use."""
     if is_postgresql_url(repository):
         from keystead.persistence.postgresql import PostgresqlDatabase  # noqa: PLC0415 - takes 70 ms to load
 

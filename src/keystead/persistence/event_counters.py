@@ -94,7 +94,10 @@ def update_counters(database: sqlite3.Connection, account: int, changes: Mapping
 
 
 def read_totals(database: sqlite3.Connection, account: int | None, query: CountQuery) -> EventTotals:
-    """Count the audit events that match a query. ``account`` is None if the account has no events."""
+    """Count the audit events that match a query.
+
+    ``account`` is the account's row ID in the index, or None if it has no row yet.
+    """
     parameters = {
         "account": account,
         "key": _hash_key(query.key),

@@ -131,7 +131,7 @@ class EventIndex:
         return None if row is None else TrailPosition(*row)
 
     def get_time_range(self, module: ModuleId, account: str) -> tuple[int, int]:
-        """Return the period for which the index has the audit events that one module recorded for an account.
+        """Return the start and end of the period that the index covers for one module and account.
 
         The start is 0 if the index has all of the account's events. The end is the time of the module's last indexed
         event.
@@ -173,8 +173,8 @@ class EventIndex:
     ) -> None:
         """Index the next records of a module's audit trail, and save the read position; raises FormatError.
 
-        ``added`` contains encoded AccountRecords. ``has_earlier`` is true if they do not come from the trail's first
-        audit file.
+        ``added`` contains encoded AccountRecords. ``has_earlier`` means that the trail has earlier audit files than the
+        one being indexed.
         """
         with self._database:
             self._database.execute("BEGIN")
@@ -248,10 +248,9 @@ class EventIndex:
         return 0 if found is None else int(found[0])
 
     def find_record_number_by_time(self, module: ModuleId, account: str, time: int) -> int:
-        """Return an upper bound on the sequence numbers of the account's audit records up to this time.
+        """Return the sequence number of the account's last audit record at or before ``time``.
 
-        If the account has later records, the bound is exactly the number of the last record up to this time. Otherwise
-        the bound may exceed all existing numbers.
+        If the account has no later record, the result is only an upper bound, and may exceed all existing numbers.
         """
         known = self._find_account_id(module, account)
         low, high = 0, _MAX_INTEGER
@@ -270,10 +269,10 @@ class EventIndex:
     def iter_records(
         self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
     ) -> Iterator[tuple[int, bytes]]:
-        """Yield the account's encoded audit records up to sequence number ``last``, newest first, with their times.
+        """Yield a (time, encoded group) pair for each group of the account's audit records, newest first.
 
-        Records are stored and yielded in groups. If a lookup attribute and value are given, groups that cannot contain
-        a match are skipped.
+        Groups that start after sequence number ``last`` are skipped. So are groups that cannot match ``attribute`` and
+        ``value``, if those are given.
         """
         known = self._find_account_id(module, account)
         columns = "SELECT time, content FROM uses"

@@ -126,7 +126,8 @@ class SqlJournal:
     async def start_epoch(self, now: int) -> int:
         """Start a new period (epoch) of the journal, and return its number.
 
-        From then on, the hosts' journal copies from earlier epochs are ignored in the check for lost changes.
+        Each host compares its own copy of the journal with the database to detect data loss. Copies from earlier epochs
+        are no longer compared.
         """
 
         async def start(transaction: Transaction) -> int:
@@ -180,7 +181,8 @@ async def contains_checkpoint(queries: Queries | Transaction, checkpoint: Checkp
 async def _read_entries(queries: Queries | Transaction, size_query: str, bound: int) -> list[JournalEntry]:
     """Return one batch of journal entries, oldest first.
 
-    ``size_query`` selects the positions and sizes of the candidates before or after the position ``bound``.
+    ``size_query`` lists the position and size of each entry, going forward or backward from position ``bound``. The
+    batch is as many of those entries as fit.
     """
     sizes = await queries.fetch(size_query, (bound, MAX_BATCH_ROWS))
     if not sizes:

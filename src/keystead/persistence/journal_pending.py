@@ -25,8 +25,8 @@ class ChangeRecorder:
     ) -> list[Statement]:
         """Return a list with the SQL statement that records a change in the journal.
 
-        After running it, pass the row counts to ``require_change_recorded``. The list is empty while the database lacks
-        the journal's tables: during an upgrade, a front end may start before the coordinator that creates them.
+        After running it, pass the row counts to ``require_journal_rows_inserted``. The list is empty while the database
+        lacks the journal's tables: during an upgrade, a front end may start before the coordinator that creates them.
         """
         if not self._has_journal:
             self._has_journal = await has_journal(transaction)
@@ -51,10 +51,9 @@ async def execute_journal_statements(statements: list[Statement], transaction: T
 
 
 def require_change_recorded(row_counts: list[int]) -> None:
-    """Check the row counts of the SQL statements from ``build_statements``, and raise if any count is 0.
+    """Raise ChangesStopped if any of the SQL statements from ``build_statements`` inserted no row.
 
-    The statements insert nothing while writes are blocked after a data loss in the database. The exception is
-    ``ChangesStopped``.
+    That happens while writes are blocked because the database has lost data.
     """
     if not all(row_counts):
         raise ChangesStopped("writes are blocked because the database has lost committed changes: see keystead status")

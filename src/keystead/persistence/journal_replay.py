@@ -47,9 +47,9 @@ async def _register_domain_keys(keys: Sequence[KeyChange], transaction: Transact
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
-    """Store a key's re-encrypted records again, unless the key has changed since they were created.
+    """Replay the re-encryption of a key's records, unless the key has been modified since.
 
-    Nothing is lost in that case, because a domain key rotation will re-encrypt the key's current records.
+    Skipping a modified key is safe, because a domain key rotation will re-encrypt its current records.
     """
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
     if await transaction.execute(build_metadata_update_sql(1), values):

@@ -81,7 +81,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         return _build_key_record(rows, owner) if rows else None
 
     async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
-        """Return a key's stored record like ``get_record``, but only once a failover can no longer discard it."""
+        """Return a key's stored record, after waiting until a failover can no longer discard it."""
         rows = await self._database.fetch_durable(SELECT_KEY_RECORD, (key_id, key_id, key_id))
         return _build_key_record(rows, owner) if rows else None
 

@@ -80,7 +80,7 @@ class SqlKeyWriter(KeyWriter):
         await self._write(partial(self._apply, change, revokes_access=revokes_access), new_key_owner)
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
-        """Remove a key whose metadata no module can decrypt. The key still counts against its account's quota."""
+        """Delete the records of a key whose metadata no module can decrypt. The account's key count is not reduced."""
         await self._write(partial(self._remove, key_id, sha256(head)))
 
     async def _apply(self, change: KeyTransaction, transaction: Transaction, *, revokes_access: bool) -> None:
@@ -130,7 +130,7 @@ class SqlDomainKeyWriteControl(DomainKeyWriteControl):
 async def write_change(
     change: KeyTransaction, max_keys: int, recording: list[Statement], transaction: Transaction
 ) -> None:
-    """Write a change's key records and its journal statements; raises the same errors as ``KeyWriter.apply``."""
+    """Write a change to the key tables and record it for the journal. Raises the same errors as ``KeyWriter.apply``."""
     # Sending the journal statement together with the key's statements saves a round trip. That is not safe if the
     # change affects an alias: another transaction may free the alias name while this one runs, and that change must
     # come first in the journal.

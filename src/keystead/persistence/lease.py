@@ -81,7 +81,7 @@ class LeaseGuardedDatabase(database.Database):
         return await self._shared.fetch(statement, values)
 
     async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """Run ``Database.fetch_durable`` on the underlying database."""
+        """Run ``Database.fetch_durable_rows`` on the underlying database."""
         return await self._shared.fetch_durable(statement, values)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:

@@ -148,9 +148,9 @@ async def compare_with_journal_copy(
 async def _find_earliest_missing_entry(
     database: Queries, missing: JournalEntry, older: AsyncIterator[JournalEntry], oldest_position: int
 ) -> JournalEntry:
-    """Return the oldest entry in a run of journal entries that the database lacks.
+    """Return the first journal entry of the gap that includes ``missing``.
 
-    The search goes backward, and stops at an entry that the database has, or at the range that it has pruned.
+    The search goes backward until it reaches an entry that the database still has or has deliberately pruned.
     """
     async for entry in older:
         if entry.position < oldest_position or await contains_checkpoint(database, entry.checkpoint):
@@ -164,8 +164,8 @@ async def _list_missing_changes(
 ) -> AsyncIterator[list[LostChange]]:
     """Yield batches of the changes that the database has lost, newest first.
 
-    Recovery applies changes oldest first. Storing them in the opposite order keeps a concurrent recovery from finishing
-    before all of them are stored.
+    Recovery starts with the oldest change. Because that change is queued last, a concurrent recovery cannot finish
+    before all changes are queued.
     """
     batch: list[LostChange] = []
     async for entry in evidence.read_newest_first():
@@ -184,7 +184,10 @@ async def _list_missing_changes(
 async def _store_lost_change_batch(
     missing: Checkpoint, compared: Checkpoint | None, reporter: str, batch: list[LostChange], transaction: Transaction
 ) -> bool:
-    """Store lost changes and flag the affected keys as unusable; return whether any change is not recovered yet."""
+    """Queue lost changes for recovery, and flag the affected keys as unusable.
+
+    Returns False if all of the changes have already been recovered.
+    """
     # The comparison may have read a standby or a former primary, or an operator may have accepted the loss since.
     newest = await read_newest(transaction)
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
@@ -254,7 +257,7 @@ async def _recover_change(
 ) -> None:
     # The row is kept, so that a host that reports the same change later does not block writes again.
     if not await transaction.execute(_MARK_CHANGE_RECOVERED_SQL, (b"", lost.digest)):
-        raise ConflictError("the lost change has already been recovered")
+        raise ConflictError(f"the change at journal position {lost.position} has already been recovered")
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
@@ -263,9 +266,9 @@ async def _recover_change(
 
 
 async def accept_losses(database: Database, now: int) -> int:
-    """Accept that the missing changes are permanently lost, and return the new journal epoch.
+    """Give up on recovering the lost changes, start a new period (epoch) of the journal, and return its number.
 
-    Can be repeated. Raises RepositoryUnavailable.
+    It is safe to call this again. Raises RepositoryUnavailable.
     """
     # The epoch comes first: otherwise hosts would report the same changes again.
     epoch = await SqlJournal(database).start_epoch(now)

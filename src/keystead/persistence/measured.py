@@ -35,7 +35,7 @@ class MeasuredDatabase(database.Database):
         return await self._measure_call("fetch", self._database.fetch(statement, values))
 
     async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """Run ``Database.fetch_durable`` on the wrapped database. It waits for a commit, so it counts as a write."""
+        """Run ``fetch_durable_rows`` on the wrapped database. It waits for a commit, so it counts as a write."""
         return await self._measure_call("write", self._database.fetch_durable(statement, values))
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:

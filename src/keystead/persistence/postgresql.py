@@ -1,8 +1,8 @@
 """The PostgreSQL engine, for services on several hosts.
 
 Each write has its own transaction, except that writes to a contended row share one. The isolation level is READ
-COMMITTED: changes use compare-and-swap, and ``fetch_locked`` locks rows that must not change. Transient failures, such
-as a deadlock or a failover, are retried for a few seconds.
+COMMITTED: changes use compare-and-swap, and ``fetch_and_lock_rows`` locks rows that must not change. Transient
+failures, such as a deadlock or a failover, are retried for a few seconds.
 """
 
 import asyncio
@@ -202,7 +202,7 @@ class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg ha
     """A connection that can be closed without an error, even if its server has vanished."""
 
     async def close(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - asyncpg's signature
-        """Close the connection in an orderly way, or else abort it."""
+        """Close the connection gracefully, and abort it if that fails."""
         # The pool closes an expired connection when it is released. An error at that point would cause a retry of a
         # write that has already committed.
         with suppress(*_TRANSIENT_ERRORS):
@@ -347,7 +347,7 @@ def translate_statement(statement: str) -> str:
 
 @cache
 def combine_statements(statements: tuple[str, ...]) -> str:
-    """Return one statement that runs all of these, and selects how many rows each changes."""
+    """Combine SQL statements into one query that runs them all and returns their row counts."""
     parts = ", ".join(f"change{number} AS ({statement} RETURNING 1)" for number, statement in enumerate(statements))
     counts = ", ".join(f"(SELECT count(*) FROM change{number})" for number in range(len(statements)))  # noqa: S608
     return translate_statement(f"WITH {parts} SELECT {counts}")
@@ -577,7 +577,7 @@ async def upgrade(url: str) -> None:
 async def undo_upgrade(url: str) -> bool:
     """Downgrade the schema to the oldest supported revision, and return whether anything changed.
 
-    Raises RepositoryUnavailable.
+    Raises RepositoryUnavailable if the database fails.
     """
     downgrades = schema.load_revisions(f"{_ENGINE_NAME}_downgrades")
     return await _change_schema(url, lambda installed: schema.list_downgrade_scripts(installed, downgrades))

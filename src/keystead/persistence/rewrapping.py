@@ -146,9 +146,9 @@ class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
         return repository.RemainingKeyCounts(live, left_behind)
 
     async def _count_in_batches(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
-        """Run a counting query for one batch of keys after another, and return the total.
+        """Run a counting query over all keys in batches, and return the total.
 
-        ``values`` receives the last key ID of the previous batch, and returns the query's parameters.
+        ``build_parameters`` is called with the last key ID of the previous batch.
         """
         total, count, after = 0, MAX_KEYS_COUNTED_PER_QUERY, KeyId("")
         while count == MAX_KEYS_COUNTED_PER_QUERY:
@@ -242,7 +242,7 @@ async def _replace_batch(
                 tokens += (token.domain_key, token.token, *expected)
     count = len(tokens) // 5
     if count and await transaction.execute(build_key_token_update_sql(count), tokens) != count:
-        raise ConflictError("a key token has changed since it was read")
+        raise ConflictError("a key's encrypted material (key token) has changed since it was read")
     return replaced
 
 

@@ -52,7 +52,7 @@ def list_key_file_names(name: str) -> tuple[str, str]:
 
 
 def derive_key_id(key: Secret) -> bytes:
-    """Derive the key ID that the header of a format 3 sealed file contains."""
+    """Derive the ID that identifies this key in the header of a sealed file."""
     found = bytearray(KEY_ID_BYTES)
     derive_key_material(key.view, DomainSeparationLabel.SEALING_KEY_ID, b"", found)
     return bytes(found)
@@ -130,7 +130,7 @@ class SealedFile:
         return None if sealed is None else self.unseal(sealed)
 
     def read_ciphertext(self) -> bytes | None:
-        """Return the encrypted file and cache its key. ``changed`` is then false until the file is next modified."""
+        """Return the file's encrypted bytes, cache its encryption key, and reset the ``changed`` property."""
         self._last_content, _ = self.read_ciphertext_and_key()
         return self._last_content
 
@@ -143,7 +143,10 @@ class SealedFile:
         return unseal_file(sealed, self.get_decryption_key(sealed), self._label)
 
     def parse_generation(self, sealed: bytes | None) -> int:
-        """Return the generation of a sealed file, without authentication; 0 if it has none. Raises FormatError."""
+        """Return the generation number (version counter) in a sealed file's header, or 0 if there is none.
+
+        The header is not verified. Raises FormatError.
+        """
         return 0 if sealed is None else int.from_bytes(_extract_header(sealed)[1:][-_GENERATION_BYTES:], "big")
 
     def save(self, content: bytes) -> None:
@@ -189,7 +192,10 @@ class SealedFile:
         self.destroy_old_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
-        """Encrypt content as a sealed file with this generation number (0 for none), under the current or a new key."""
+        """Encrypt content in the sealed file format, under ``new_key`` if given and otherwise under the current key.
+
+        ``generation`` is the version counter for the header. Pass 0 for a file that has no counter.
+        """
         before = self.ciphertext
         key = new_key or self.get_decryption_key(before)
         if new_key is not None or self.uses_key_id_format(before):
@@ -207,9 +213,12 @@ class SealedFile:
         )
 
     def replace_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
-        """Durably replace the sealed file with one from another host, and store its ``key`` if given.
+        """Durably replace the sealed file with another host's copy.
 
-        The file then counts as changed. Raises SealError or FormatError, and changes nothing, if it cannot be opened.
+        ``key`` is the copy's encryption key, if it is new.
+
+        Afterwards the ``changed`` property is true. If the copy cannot be decrypted, this raises SealError or
+        FormatError and writes nothing.
         """
         self.validate(unseal_file(sealed, key or self.get_decryption_key(sealed), self._label))
         if self.parse_generation(sealed) >= MAX_GENERATION:
@@ -243,7 +252,7 @@ class SealedFile:
         return present + 1 if present or (self._keyed and is_keyed) else 0
 
     def save_sealed(self, sealed: bytes) -> None:
-        """Pass a file that this host has encrypted to the ``publish`` callback, then write it durably."""
+        """Durably write already encrypted content to the file, after passing it to the ``publish`` callback."""
         self.publish(sealed, self.parse_generation(sealed))
         self._disk.write(format_sealed_file_name(self._name), sealed)
         self._last_content = sealed
@@ -295,7 +304,7 @@ class SealedFile:
 
 
 def has_key_id(sealed: bytes) -> bool:
-    """Whether a sealed file has format 3, whose header has the id of its key."""
+    """Whether a sealed file's header contains the ID of its encryption key (format 3)."""
     return sealed[:1] == _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID
 
 

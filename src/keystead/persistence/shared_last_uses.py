@@ -14,7 +14,7 @@ _ROW_VERSION_WRAPAROUND_LIMIT: Final = 2**62
 
 
 async def read_credential_usage_times(database: Database) -> tuple[int, bytes | None]:
-    """Return the version number and content of the row in which hosts share when credentials were last used.
+    """Return the version number and content of the shared row that holds the credentials' last-used times.
 
     Returns 0 and None if there is no such row. Raises RepositoryError.
     """

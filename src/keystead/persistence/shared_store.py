@@ -59,7 +59,7 @@ class EncryptedFileSynchronizer:
         If both have the same generation (version number) but different contents, the database's copy wins if ``adopt``
         is set. Otherwise this raises StateMismatch.
 
-        Raises SealError or FormatError if this service did not create the database's copy. Raises UnknownSealingKey if
+        Raises SealError or FormatError if the database's copy is damaged or forged. Raises UnknownSealingKey if
         only another host has that copy's key. Raises RepositoryError if the database fails.
         """
         stored = await fetch_sealed_store(self._database, self._name)

@@ -108,8 +108,8 @@ def connect_to_write(path: Path) -> Connection:
 def _connect_for_writer_thread(path: Path) -> Connection:
     """Open a connection for the writer thread; raises the same errors as ``connect_to_write``.
 
-    Its temporary storage is in memory. Each write has a savepoint, which copies every page that it changes, and in a
-    temporary file these copies would make up a third of all disk writes.
+    The connection keeps temporary data in memory. Otherwise the savepoints around each write would cause a third of all
+    disk writes.
     """
     connection = connect_to_write(path)
     connection.execute("PRAGMA temp_store = MEMORY")
@@ -152,7 +152,8 @@ def to_unavailable_error(error: sqlite3.Error) -> RepositoryUnavailable:
 def upgrade(path: Path) -> None:
     """Create the database if there is none, and upgrade its schema to the newest revision, atomically.
 
-    Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
+    Raises OperatorError if a newer version of Keystead wrote the schema, and RepositoryUnavailable if the database
+    fails.
     """
     _change_schema(
         path, "rwc", lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE_NAME))
@@ -305,7 +306,9 @@ def _run_synchronously(work: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     work.close()
-    raise RuntimeError("a database write may await only its own transaction")
+    raise RuntimeError(
+        "a function running in a SQLite transaction awaited something other than that transaction's methods"
+    )
 
 
 class WriterThread:
@@ -327,7 +330,8 @@ class WriterThread:
     def submit(self, work: Job[T]) -> asyncio.Future[T]:
         """Run work in a transaction; return its result once it is durable.
 
-        The future raises what the work raised, or RepositoryUnavailable. Both undo the work.
+        If the work raises an exception, or the database fails (RepositoryUnavailable), the work is rolled back and the
+        future raises that exception.
         """
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._jobs.put(_SubmittedJob(work, future))
@@ -377,10 +381,10 @@ class WriterThread:
                 submitted.error = to_unavailable_error(error) if isinstance(error, sqlite3.Error) else error
 
     def _checkpoint(self) -> None:
-        """Copy a long write-ahead log into the database while holding the writer lock, so that nobody can commit.
+        """Checkpoint the write-ahead log if it has grown too large, holding the writer lock to block commits.
 
-        SQLite's automatic checkpoints do not hold it. Up to version 3.51.2 they lose pages if another process commits
-        at the wrong moment (https://sqlite.org/wal.html#walresetbug).
+        SQLite's automatic checkpoints run without that lock. Up to version 3.51.2, a concurrent commit can make them
+        lose pages (https://sqlite.org/wal.html#walresetbug).
         """
         if self._connection is None or self._queue is None:
             return
