@@ -20,8 +20,8 @@ _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_to
 async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
     """Whether an operator is in the newest known domain state; raises RepositoryUnavailable.
 
-    This also queries the database. A removed host gets no more domain documents from the other hosts, so its own files
-    would never show its removal.
+    The local files are not enough, so this also queries the database. If this host has been removed from the domain,
+    its files are no longer updated, and still list its services as operators.
     """
     state = documents.state
     for (token,) in await database.fetch(_SELECT_NEWEST_INSTALLED_TOKEN, (TokenInstallationStage.INSTALLED,)):

@@ -36,15 +36,15 @@ class DataFormatLevelRepository(Protocol):
     """Stores the format level."""
 
     async def read_data_format_level(self) -> int:
-        """Return the number that determines the newest data formats that services may write.
+        """Return the format level, which limits the data formats that services may write.
 
         Raises RepositoryUnavailable if the database cannot be read.
         """
 
     async def increase_data_format_level(self, level: int) -> None:
-        """Durably allow services to write the data formats of this level. Does nothing if they already may.
+        """Raise the stored format level, so that services may write newer data formats. The level is never lowered.
 
-        Raises RepositoryUnavailable if the database cannot be written.
+        The change is durable on return. Raises RepositoryUnavailable if the database cannot be written.
         """
 
 
@@ -186,7 +186,7 @@ class DataFormatUpgrader:
         return found
 
     def _get_format_reported_by_module(self, module: bytes, incarnation: bytes | None) -> int:
-        """Return the highest format level that a module supports; 0 if it has not reported one since it started."""
+        """Return the highest data format level that a module supports; 0 if it has not reported one in this run."""
         known = self._supported_levels.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
 

@@ -92,7 +92,7 @@ class ForwardedChangeWriter:
             self._report("key_use_not_written", reason=str(error))
 
     async def _write(self, change: KeyTransaction) -> None:
-        """Write a change, unless the key has changed since; raises RepositoryUnavailable."""
+        """Write a change to a key, and skip it if it conflicts with another write; raises RepositoryUnavailable."""
         try:
             await self._writer.apply(change)
         except RepositoryUnavailable:

@@ -184,11 +184,13 @@ class DamagedKeyRemover:
         self._report = report
 
     async def remove_damaged_key_data(self, approved: bytes) -> int:
-        """Remove the damaged data of the keys that an approved request lists; return the domain's version.
+        """Remove the damaged data of the keys that an approved request lists.
 
-        Keys are processed one at a time. After an error, the keys that were already processed stay as they are, and the
-        call can safely be repeated. Raises the errors of ``verify_approved_change``, the last module's Refusal,
-        PeerUnavailable or RepositoryError.
+        Returns the domain version against which the request was verified. Keys are processed one at a time, and the
+        call can safely be repeated after an error.
+
+        Raises the errors of ``verify_approved_change``, PeerUnavailable or RepositoryError. If no module accepts the
+        request, the Refusal from the last one tried is raised.
         """
         state, position = self._ledger.installed
         change = verify_approved_change(state, position.hash, approved, self._clock.now(), DiscardDamagedKeys)

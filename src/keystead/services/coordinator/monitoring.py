@@ -62,7 +62,10 @@ class TamperedKeyMetrics(Protocol):
     """Records the metric for altered key records."""
 
     def set_tamper_rejection_count(self, member: str, refused: int) -> None:
-        """Set how many requests a member has rejected since it started because of altered records."""
+        """Set how many requests a module has rejected because of altered key records.
+
+        The count restarts when the module restarts.
+        """
 
 
 class TamperAlarmMonitor:

@@ -40,7 +40,7 @@ class RequestHandler:
         self._installers = installers
 
     async def handle(self, request: coordination.Request) -> coordination.Response:
-        """Return the response to a request; raises the coordinator's Refusal, or RepositoryError."""
+        """Return the response to a request. Raises Refusal if the request is rejected, or RepositoryError."""
         if isinstance(request, coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest):
             return await self._handle_format_level_request(request)
         if self._levels is not None and isinstance(
@@ -137,7 +137,7 @@ class RequestHandler:
         return self._add_installation_progress(status)
 
     def _add_installation_progress(self, status: coordination.ModuleStatus) -> coordination.ModuleStatus:
-        """Add the module's progress in the current installation to its status."""
+        """Add to a module's status how far the module has got with the pending domain change."""
         entry = self._coordinator.ledger.installation_in_progress
         if entry is None:
             return status

@@ -21,7 +21,7 @@ async def wait_for_leadership(
     leader: Callable[[], str | None],
     stopped: asyncio.Task[None],
 ) -> bool:
-    """Wait until this coordinator is the leader and return True; return False if the task ``stopped`` ends first.
+    """Wait until this coordinator is the leader and return True. Return False if ``shutdown_task`` finishes first.
 
     While waiting, the coordinator listens at ``address`` and forwards operators' connections to the current leader.
     ``leader`` returns that leader's address, or None if it is unknown.

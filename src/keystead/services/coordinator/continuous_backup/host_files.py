@@ -47,9 +47,9 @@ class HostFiles:
         return self._domain.state
 
     def read_domain_version_files(self, version: int) -> dict[str, bytes]:
-        """Return the files that define one version of the domain, by file name.
+        """Return the files for one version of the domain's state, by file name.
 
-        These are the domain token and the signed messages in which the security modules committed to installing it.
+        They are the domain token, which contains that state, and the security modules' signed promises to install it.
         """
         names = [domain_directory.format_token_file_name(version)]
         # A partly written file has a temporary suffix. The pattern skips it by requiring a hex digit at the end.
@@ -57,7 +57,7 @@ class HostFiles:
         return {name: content for name in names if (content := self._document_disk.read(name)) is not None}
 
     def read_pending_domain_token(self) -> bytes | None:
-        """Return the domain token whose installation began last, or None."""
+        """Return the last domain token that the coordinator started to send to the security modules, or None."""
         return self._document_disk.read(domain_directory.PENDING_DOMAIN_TOKEN_FILE)
 
     async def read_identity_and_key_store_files(self) -> dict[str, bytes]:

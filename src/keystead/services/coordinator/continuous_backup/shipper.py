@@ -87,9 +87,9 @@ class JournalShipper:
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
 
     async def upload_next_segment(self) -> bool:
-        """Write a segment if one is due; return whether the target is now up to date.
+        """Upload the next batch of changes (a segment) if one is due; return whether the backup is now up to date.
 
-        Raises KeysteadError and OSError. The next call then starts by reading the target again.
+        Raises KeysteadError or OSError. After an error, the next call first rereads the backup to find where it ends.
         """
         last, was_synchronized, self._is_synchronized = self._last, self._is_synchronized, False
         if not was_synchronized or last is None or not await run_in_thread(self._store.exists, last.link.number):
@@ -138,7 +138,7 @@ class JournalShipper:
         return is_pruned or await contains_checkpoint(self._context.database, record.checkpoint)
 
     async def _synchronize(self) -> None:
-        """Find the last segment in the backup target, and check whether this host's data continues from it."""
+        """Find the last segment in the backup, and decide whether to append to it or start a new chain."""
         if self._has_reported_loss:
             await self._require_no_lost_changes()
         own = self._progress.segment
@@ -165,10 +165,10 @@ class JournalShipper:
             self._next_number += 1
 
     async def _is_segment_ahead_of_local_state(self, segment: Segment) -> bool:
-        """Whether the backup has newer data than this host, which means that the host was rolled back.
+        """Whether a backup segment has newer data than this host, which means that the host was rolled back.
 
-        ``segment`` is a backup segment that this host has no record of uploading. The versions of the identity store,
-        the key store registry and the domain are compared.
+        This compares the versions of the identity store, the key store registry and the domain. Call it for a segment
+        that this host has no record of uploading.
         """
         own = self._progress
         # After a crash, the progress file is at most one segment behind the target. If it is further behind, the host's
@@ -185,7 +185,8 @@ class JournalShipper:
     async def _can_resume_after_segment(self, newest: StoredSegment) -> bool:
         """Return whether the database's change journal picks up where the newest backup segment ends.
 
-        Raises ChangesStopped if the backup contains changes that the database has lost.
+        If the backup contains changes that the database has lost, writes to the database are blocked, and this raises
+        ChangesStopped.
         """
         checkpoint, database = newest.segment.checkpoint, self._context.database
         if checkpoint.position == 0:
@@ -214,7 +215,7 @@ class JournalShipper:
     async def _build_segment(self) -> Segment | None:
         """Return the next backup segment, filled with the new entries of the change journal.
 
-        The domain documents and encrypted files are added later, by ``_add_files``. Returns None if the journal no
+        The domain documents and encrypted files are added later, in a separate step. Returns None if the journal no
         longer contains the entry at which the previous segment ended.
         """
         last = None if self._last is None else self._last.segment

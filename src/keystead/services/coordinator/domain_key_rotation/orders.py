@@ -115,7 +115,7 @@ class RotationCommandHandler:
     async def _begin(self, order: coordination.RotationCommand) -> None:
         if order.orders:
             raise RotationDenied(
-                f"the request to start a rotation is invalid: its sequence number must be 0, not {order.orders}"
+                f"the command to start a rotation must be its first command, but claims to follow {order.orders} others"
             )
         await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
@@ -128,7 +128,10 @@ class RotationCommandHandler:
 
 
 def _apply_rotation_command(rotation: Rotation, order: coordination.RotationCommand) -> Rotation:
-    """Apply a command to the rotation; raises RotationDenied if it was signed for an earlier state."""
+    """Apply an operator's command to the rotation.
+
+    Raises RotationDenied if the command is stale: another command or another rotation has come in between.
+    """
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
         raise RotationDenied(
             "the domain key rotation has changed since you issued this command: "

@@ -66,7 +66,7 @@ class RewrapRateLimiter:
         return sum(count for _, count in self._recent)
 
     def record_rewrapped_keys(self, count: int) -> None:
-        """Record that ``count`` more keys were rewrapped, for the rate and the number of remaining keys."""
+        """Update the measured rate and the number of remaining keys after ``count`` more keys were rewrapped."""
         self.remaining_keys = max(0, self.remaining_keys - count)
         self._recent.append((self._clock.monotonic(), count))
         self._discard_old_counts()
@@ -151,9 +151,9 @@ class RewrappedRecordWriter:
     async def run(self) -> None:
         """Write the queued key records to the database, until ``signal_end_of_input``; raises RepositoryError.
 
-        Customers' requests need the same database lock. If another writer had to wait for a transaction, this method
-        therefore pauses for as long as that transaction took. The pause is long enough for a blocked SQLite writer to
-        retry and get the lock, because its retry delay never exceeds the time that it has already waited.
+        Customers' requests need the same database lock. So if a batch blocked another writer, this method pauses for as
+        long as the batch took. That is long enough for a blocked SQLite writer to get the lock, because SQLite's retry
+        delay never exceeds the time already spent waiting.
         """
         may_continue = True
         while may_continue:
@@ -165,7 +165,10 @@ class RewrappedRecordWriter:
                 await asyncio.sleep(self._clock.monotonic() - begun)
 
     async def _next_batch(self) -> tuple[list[repository.RewrapOutcome], bool]:
-        """Wait for rewrapped key records, and return all that are queued, and whether more may follow."""
+        """Wait until rewrapped key records are queued.
+
+        Return all of them, with a flag that is true if more may follow.
+        """
         batch: list[repository.RewrapOutcome] = []
         page = await self._queue.get()
         while page is not None:
@@ -284,7 +287,10 @@ class Rewrapper:
     async def _rewrap(
         self, page: Sequence[repository.KeyToRewrap], module_slots: asyncio.Semaphore
     ) -> tuple[KeyRewrapResult, ...]:
-        """Have a module rewrap a page of keys, and delay the next page while customers are using the modules."""
+        """Have a module rewrap a page of keys.
+
+        If the modules are also serving customers, pause before the next page.
+        """
         content = encode_rewrap_request(tuple([record.resting for record in page]))
         await module_slots.acquire()
         delay = 0.0

@@ -157,9 +157,9 @@ class Rotator:
         self._wake.set()
 
     async def update_rotation(self, change: Callable[[Rotation], Rotation]) -> None:
-        """Apply ``change`` to the latest rotation and store the result.
+        """Apply ``change`` to the database record of the rotation in progress.
 
-        Raises the errors of ``change``, and ConflictError if another writer changed the rotation first.
+        Raises the errors of ``change``, and ConflictError if another writer changed the record first.
         """
         async with self._lock:
             before = await self._rotations.get_latest()
@@ -188,9 +188,10 @@ class Rotator:
         return list_reasons_to_keep_old_keys(rotation, state, live, backups, self._clock.now(), behind)
 
     async def check_installation(self, entry: DomainTokenInstallation) -> None:
-        """Check that installing an approved domain token would not make any key records unreadable.
+        """Check that an approved change to the domain would not make any key records unreadable.
 
-        Raises DropDenied if the token retires a domain key that is still needed, or drops one too early.
+        Raises DropDenied if the change would retire (stop using) a domain key that is still needed, or drop (destroy)
+        one too early.
         """
         before, after = entry.predecessor, entry.successor.state
         if gone := find_dropped_domain_keys(before, after):
@@ -217,7 +218,7 @@ class Rotator:
             )
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
-        """Return the milliseconds until all sessions and authentication proofs under the old domain keys expire."""
+        """Return how long to wait until no session or authentication proof depends on the old domain keys."""
         return (
             await self._rotations.get_domain_key_added_time(state.newest_key_id)
             + self._policy.retirement_delay_ms
@@ -314,7 +315,7 @@ class Rotator:
         return await self._begin_if_due(rotation)
 
     async def _rewrap_once(self, rotation: Rotation) -> bool:
-        """Run one pass of the rewrapper; return whether the rotation is still at the same stage."""
+        """Make one pass over the keys to re-encrypt them; return False if the rotation was paused or has moved on."""
 
         def may_continue() -> bool:
             now = self.rotation

@@ -121,11 +121,13 @@ class Coordinator:
             return version
 
     async def install_token_recovered_from_module(self, token: bytes) -> None:
-        """Install a domain token that a module has promised to install, but that this coordinator does not know.
+        """Take over an unfinished domain change whose token a module has, but this coordinator does not.
 
-        Does nothing while another token is being installed. The coordinator takes over because the token's submitter
-        may never return, and no other token can be installed before this one is installed or abandoned. Raises the
-        errors of ``verify_next_domain_token``, and InstallationDenied if another coordinator was first.
+        The module has promised to install that token, which blocks all other changes until it is installed or
+        abandoned. Does nothing while another token is being installed.
+
+        Raises the errors of ``verify_next_domain_token``, and InstallationDenied if another coordinator has already
+        taken over.
         """
         await asyncio.shield(self._install_token_recovered_from_module(token))
 
@@ -229,9 +231,11 @@ class Coordinator:
     ) -> None:
         """Save a security module's signed confirmation that it has installed the pending domain token.
 
-        The confirmation has two uses. If operators tried to cancel the token too late, it convinces the modules that
-        had agreed to the cancellation to install the token after all. If it comes from a new member, it lets the other
-        members send that member the domain keys.
+        The confirmation is forwarded to other modules in two cases:
+
+        - Operators tried to abandon the token too late. Modules that had consented need the confirmation before they
+          install the token.
+        - It comes from a new member. The other members need it before they send that member the domain keys.
         """
         entry = self.ledger.installation_in_progress
         if entry is None or entry.position != position:
@@ -248,8 +252,7 @@ class Coordinator:
     ) -> None:
         """Keep the domain keys that an existing member has encrypted for a new member, until they are delivered.
 
-        ``statement`` identifies the recipient. It is the new member's signed confirmation that it has installed the
-        domain token that adds it.
+        The recipient is identified by ``statement``, its signed confirmation that it has joined the domain.
         """
         entry = self.ledger.installation_in_progress
         if entry is not None and entry.position == position and entry.newcomer_statement == statement:
@@ -257,14 +260,17 @@ class Coordinator:
             self._notify()
 
     def discard_keys_rejected_by_new_member(self, position: installation.DomainVersionReference, sealed: bytes) -> None:
-        """Discard domain keys that the new member rejected, so that they are requested from another member."""
+        """Discard an encrypted copy of the domain keys that a new member rejected.
+
+        The coordinator then requests a new copy from another member.
+        """
         entry = self.ledger.installation_in_progress
         if entry is not None and entry.position == position and entry.newcomer_keys == sealed:
             entry.newcomer_keys = b""
             self._notify()
 
     async def mark_new_member_as_ready(self, member: ModuleId, position: installation.DomainVersionReference) -> None:
-        """Record that a new member has received the domain keys, so that the next new member can get them."""
+        """Record that a new member has received the domain keys. New members receive them one at a time."""
         async with self._lock:
             entry = self.ledger.installation_in_progress
             if entry is not None and entry.position == position:
@@ -390,10 +396,9 @@ async def _allow_any_token(entry: DomainTokenInstallation) -> None:
 
 
 def _restore_progress(entry: DomainTokenInstallation, stored: installation.AcceptedDomainToken) -> None:
-    """Restore how far the installation of a domain token had progressed, from the database.
+    """Restore the progress of a domain token's installation from its database record.
 
-    The modules' signed messages, whether they commit to the token or agree to cancel it, are verified again, because
-    they will be forwarded to other modules.
+    The modules' signed messages are verified again, because they will be forwarded to other modules.
     """
     for member, promise in stored.promises.items():
         entry.verify_promise_to_install_token(member, promise)

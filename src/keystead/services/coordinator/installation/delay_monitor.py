@@ -41,7 +41,7 @@ class OverdueDomainChangeNotice(msgspec.Struct, frozen=True):
 def detect_overdue_domain_change(
     status: DomainStatus, now: int, delay_threshold_ms: int
 ) -> OverdueDomainChangeNotice | None:
-    """Return a notice if an installation has taken longer than ``delay_threshold_ms``, else None."""
+    """Return a notice if a domain change has been in progress for ``delay_threshold_ms`` or more, else None."""
     if status.in_flight is None or status.begun is None or now - status.begun < delay_threshold_ms:
         return None
     awaited = tuple(

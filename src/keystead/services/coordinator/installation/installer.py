@@ -58,7 +58,7 @@ class DomainTokenInstaller:
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
-        """Send the security module every new version of the domain's state (domain token), until cancelled."""
+        """Keep one security module up to date with the domain's state. Runs until cancelled."""
         self._coordinator.add_domain_change_listener(self._wake.set)
         try:
             while True:
@@ -70,7 +70,7 @@ class DomainTokenInstaller:
             self._coordinator.remove_domain_change_listener(self._wake.set)
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Raise FormatError: this connection sends only control messages, so no encrypted frame may arrive."""
+        """Reject a response to KMS requests with FormatError, because the installer never sends such requests."""
         del connection, content
         raise FormatError("the module sent an unexpected response")
 
@@ -133,7 +133,7 @@ class DomainTokenInstaller:
             await self._wait_for_change(connection)
 
     async def _wait_for_change(self, connection: ModuleConnection) -> None:
-        """Wait until the domain or the connection changes. After PING_INTERVAL_SECONDS, ping the module instead."""
+        """Wait up to PING_INTERVAL_SECONDS for the domain or the connection to change. On a timeout, send a ping."""
         try:
             async with asyncio.timeout(PING_INTERVAL_SECONDS):
                 await self._wake.wait()
@@ -142,10 +142,9 @@ class DomainTokenInstaller:
                 await connection.call(messages.Identify())
 
     async def _recover_installed_token(self, connection: ModuleConnection, position: DomainVersionReference) -> None:
-        """Recover a domain token that this module has installed but that the database has lost.
+        """Fetch the connected module's domain token, which the database has lost, and install it on the others.
 
-        The token is fetched from the module, and then installed on the other modules. Raises WrongPredecessor if it
-        does not directly follow the newest token that the coordinator knows.
+        Raises WrongPredecessor if the token does not directly follow the newest one that the coordinator knows.
         """
         with suppress(Refusal):
             await self._coordinator.install_token_recovered_from_module(

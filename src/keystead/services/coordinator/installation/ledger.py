@@ -51,17 +51,17 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
 
     @property
     def position(self) -> DomainVersionReference:
-        """The version and hash of the token."""
+        """The token's position in the chain of domain tokens: its version number and hash."""
         return DomainVersionReference(self.successor.state.version, self.successor.hash)
 
     @property
     def members_that_must_promise_to_install(self) -> frozenset[ModuleId]:
-        """The security modules that must commit to this domain token before any module may install it."""
+        """The security modules that must agree to this domain change before any module may apply it."""
         return get_members_needed_to_install_token(self.predecessor, self.successor)
 
     @property
     def members_that_must_install(self) -> frozenset[ModuleId]:
-        """The members that must install the token."""
+        """The security modules that must switch to the new domain state before the change is complete."""
         return self.successor.state.active_member_ids
 
     @property
@@ -71,7 +71,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
 
     @property
     def _members_without_domain_keys(self) -> frozenset[ModuleId]:
-        """The new members that still need the domain keys."""
+        """The security modules that are joining the domain and have not yet received its keys."""
         state = self.successor.state
         recipient_ids = {member.id for member in list_recipients(state, self.successor.request.change)}
         return frozenset(state.members_by_id.keys() - recipient_ids - self.served)
@@ -109,7 +109,11 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         return encode_token_delta(self.successor) if self.predecessor.version else self.successor.encoded
 
     def verify_promise_to_install_token(self, member: ModuleId, promise: bytes) -> None:
-        """Verify a member's promise to install this token; raises FormatError, SignatureError, PromiseMissing."""
+        """Verify a module's signed promise to install this domain token and no other of the same version.
+
+        Raises FormatError or SignatureError, or PromiseMissing if the promise is not from ``member`` or not for this
+        token.
+        """
         body, successor = self.successor.body, self.successor.hash
         if verify_promise_to_install_domain_token(self.predecessor, body.predecessor, successor, promise) != member:
             raise PromiseMissing("a member sent the promise of another member")
@@ -121,7 +125,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
 
     @property
     def proof_that_token_was_abandoned(self) -> release.ProofOfAbandonedDomainToken:
-        """The evidence so far that operators cancelled this domain token: their request and the modules' consents."""
+        """The operators' signed request to abandon this domain token, with the modules' signed consents so far."""
         return release.ProofOfAbandonedDomainToken(
             self.successor.encoded, self.abandonment, tuple(self.releases[member] for member in sorted(self.releases))
         )
@@ -138,9 +142,10 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         return True
 
     def verify_consent_to_abandon_token(self, member: ModuleId, encoded: bytes) -> None:
-        """Verify a module's confirmation that it will not install the abandoned token.
+        """Verify a module's signed consent to abandon this domain token, which means that it will never install it.
 
-        The confirmation must be for the current abandonment request. Raises FormatError, SignatureError, StateMismatch.
+        The consent must refer to the operators' latest request to abandon the token. Raises FormatError, SignatureError
+        or StateMismatch.
         """
         releaser = release.get_members_before_or_after_change(self.predecessor, self.successor).get(member)
         if releaser is None:
@@ -189,10 +194,9 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         return None
 
     def choose_follow_up_message_for_module(self, member: ModuleId) -> Delivery | None:
-        """Return the next message for a module that already has this domain token; None if it needs none.
+        """Return the next message for a module that already has this domain token, or None.
 
-        The coordinator may still need a signed statement from the module, or its help in getting the domain keys to a
-        new member.
+        Such a message requests either a missing signed statement or a step in sending the domain keys to a new member.
         """
         if self.abandonment and not self.statement:
             # Ingest returns the member's statement of installation, which modules that gave up the token need.
@@ -203,7 +207,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         return self._choose_key_transfer_message(member)
 
     def _choose_key_transfer_message(self, member: ModuleId) -> Delivery | None:
-        """Return the next message for this module in passing the domain keys to a module that joins the domain."""
+        """Return the next message that helps a new member get the domain keys; None if ``member`` has nothing to do."""
         newcomer = self.next_member_needing_domain_keys
         if newcomer is None:
             return None
@@ -282,7 +286,7 @@ class DomainTokenChain:
         self.abandonment_proofs[entry.position.hash] = entry.proof_that_token_was_abandoned
 
     def get_entry(self, version: int) -> DomainTokenInstallation | None:
-        """Return the domain token with this version number and its installation progress; None if there is none."""
+        """Return the chain's entry for this domain version, or None."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
     def choose_next_message(
@@ -317,10 +321,10 @@ class DomainTokenChain:
         return entry is not None and entry.position == position
 
     def is_missing_token_held_by_module(self, greeting: messages.Greeting) -> bool:
-        """Whether a module has promised to install a next domain token that this chain does not contain.
+        """Whether a module has promised to install a domain token that the coordinator does not know.
 
-        False while a token is being installed. No other token can be installed before the promised one is installed or
-        abandoned.
+        Such a promise blocks all other domain changes until that token is installed or abandoned. Returns False while a
+        token is being installed.
         """
         newest = self.newest[1]
         follows = (greeting.version, greeting.token_hash) == (newest.version, newest.hash)
@@ -350,5 +354,5 @@ class InstalledDomainView:
 
     @property
     def state(self) -> DomainState:
-        """The newest version of the domain's members, operators and rules that all members have installed."""
+        """The newest domain state that all members have installed."""
         return self._ledger.installed[0]

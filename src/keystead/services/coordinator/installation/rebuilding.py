@@ -42,11 +42,10 @@ async def rebuild_repository(
     clock: Clock,
     report: EventLogger,
 ) -> None:
-    """Restore missing domain tokens to the database from the published documents. Safe to repeat after a crash.
+    """Restore domain tokens that the database lacks from this host's token files. Safe to repeat after a crash.
 
-    Call it before a coordinator reads the database. ``ledger`` must contain only the first state (genesis) of the
-    configured domain, and cannot be used afterwards. Invalid documents are reported and ignored. Raises
-    RepositoryUnavailable.
+    Call it before a coordinator reads the database. Pass a new ``ledger`` that has only the domain's genesis document,
+    and discard it afterwards. Invalid files are reported and ignored. Raises RepositoryUnavailable.
     """
     accepted = await repository.list_accepted_domain_tokens()
     known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned_domain_tokens())}

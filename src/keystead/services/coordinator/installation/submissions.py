@@ -45,10 +45,10 @@ class DecisionOnSubmittedToken(msgspec.Struct, frozen=True):
 def evaluate_submission(
     ledger: DomainTokenChain, request: InstallDomainTokenRequest, reported: Collection[DomainVersionReference], now: int
 ) -> DecisionOnSubmittedToken:
-    """Decide whether to accept a submitted token.
+    """Decide whether to accept a domain token that an operator has submitted.
 
-    ``reported`` has the versions and hashes of the tokens that modules report as installed. Raises UnknownOperator,
-    NotPermitted, SignatureError, FormatError.
+    ``reported`` identifies the tokens that the modules say they have installed. Raises UnknownOperator, NotPermitted,
+    SignatureError or FormatError.
     """
     state, _ = ledger.newest
     submitter = state.require_permission_for_domain_changes(OperatorId(request.submitter), "the submitter")
