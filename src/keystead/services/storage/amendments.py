@@ -127,10 +127,9 @@ class MetadataUpdateStore:
         return await self._store.put(path, content, condition)
 
     async def list_paths_of_updates(self, name: ObjectName) -> tuple[str, ...]:
-        """Return the paths of the records that hold later changes to objects' metadata.
+        """Return the paths of the records that hold an object's metadata changes since its upload.
 
-        If ``name`` has an object key, only the records for that key are listed. Otherwise all records for the bucket
-        are.
+        If ``name.key`` is empty, the records of all objects in the bucket are listed.
         """
         if not await self.bucket_may_have_updates(name.bucket):
             return ()

@@ -224,7 +224,10 @@ def _parse_length(headers: Mapping[str, str], name: str) -> int:
 
 
 async def _read_next_piece(pieces: AsyncIterator[bytes]) -> bytes:
-    """Return the next piece, empty at the end; raises ServiceError RequestTimeout if the client stops sending."""
+    """Return the next piece of the request body, or empty bytes at its end.
+
+    Raises ServiceError RequestTimeout if the client stops sending.
+    """
     try:
         async with asyncio.timeout(_READ_TIMEOUT_SECONDS):
             return await anext(pieces, b"")

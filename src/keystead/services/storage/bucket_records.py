@@ -57,7 +57,7 @@ class BucketRecordStore:
         self._is_prepared = True
 
     async def read_cached(self, bucket: str) -> bytes:
-        """Return the record of a bucket, which may be half a second old; empty if there is none."""
+        """Return a bucket's record, or empty bytes if there is none. The result may be up to half a second old."""
         return await self._cache.read(_build_record_path(bucket))
 
     async def read_fresh(self, bucket: str) -> tuple[bytes, str]:

@@ -279,7 +279,10 @@ class BucketHandler:
 
 
 def _check_tag_count(product: ObjectStoreSoftware, count: int) -> None:
-    """Raise ServiceError InvalidTag for tags that the store would reject only after it has created their bucket."""
+    """Raise ServiceError InvalidTag if a new bucket has more tags than the object store allows.
+
+    The store itself would create the bucket first, and only then reject the tags.
+    """
     if product is ObjectStoreSoftware.SEAWEEDFS and count > _MAX_SEAWEEDFS_BUCKET_TAGS:
         raise ServiceError(
             "InvalidTag",

@@ -117,7 +117,7 @@ class ObjectMetadataHandler:
         return headers
 
     async def _replace_tags_in_store(self, name: ObjectName, tags: Mapping[str, str]) -> None:
-        """Replace the tags in the object store itself, where services of version 0.2.0 read them."""
+        """Replace the tags in the object store itself, which is where Keystead 0.2.0 reads them."""
         stored_object = await self._reader.find(name, {})
         stored_object.response.close()
         data_key_tag = {DATA_KEY_TAG: stored_object.data_key.encode()} if stored_object.state.data_keys else {}

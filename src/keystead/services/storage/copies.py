@@ -77,7 +77,7 @@ class CopyHandler(ObjectHandlerBase):
         return await retry_on_conflict(lambda: self._copy_content(received, http, replaces_source=replaces_source))
 
     async def _replaces_current_version(self, request: ObjectRequest) -> bool:
-        """Whether the copy would overwrite its own source instead of adding a new version."""
+        """Whether the copy would overwrite the source object instead of adding a new version."""
         source, target = request.source, request.target
         if source not in (target, replace(target, version=NULL_VERSION)):
             return False
@@ -171,7 +171,7 @@ class CopyHandler(ObjectHandlerBase):
 
 
 def _build_put_headers(state: ObjectMetadataUpdate) -> dict[str, str]:
-    """Return the PutObject headers that store a copy with this data key, tags and metadata.
+    """Return the PutObject headers for a copy, given its data key, tags and metadata.
 
     Raises ServiceError for a header that the object store may drop, because the copy would then fail authentication.
     """

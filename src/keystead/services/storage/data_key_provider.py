@@ -91,7 +91,7 @@ class DataKeyProvider:
         return await self._authorization.authorize(replace(received.signed, **(records | extra_fields)))
 
     async def generate_data_key(self, received: ReceivedRequest, *, has_parts: bool) -> DataKey:
-        """Return a new data key for the object that the request stores; raises as ``authorize_request`` does."""
+        """Return a new data key for the object being uploaded. Raises ServiceError or PeerUnavailable."""
         response, _ = await self._call_kms_creating_default_key_if_needed(received)
         return DataKey(
             Secret.from_bytes_erasing_original(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
@@ -120,7 +120,10 @@ class DataKeyProvider:
         return secrets
 
     async def verify_chunks(self, received: ReceivedRequest, chunks: SignedChunks) -> None:
-        """Verify chunk signatures of the request's body; raises as ``authorize_request`` does."""
+        """Have the authentication service verify the chunk signatures of a streaming upload.
+
+        Raises ServiceError or PeerUnavailable.
+        """
         await self.authorize_request(received, chunks=chunks)
 
     async def reencrypt_data_key(
@@ -174,7 +177,10 @@ class DataKeyProvider:
         return _response_decoder.decode(await self._keys.execute(request, permitted.voucher, permitted.request.region))
 
     async def _create_default_key(self, received: ReceivedRequest) -> None:
-        """Create the default key of the bucket's owner. Another service may do so concurrently."""
+        """Create the default KMS key for the account that owns the bucket.
+
+        Another instance of the storage service may be creating it at the same time.
+        """
         permitted = await self.authorize_request(received, needs_default_key=True)
         (request,) = permitted.request.key_requests
         async with self._default_key_locks[request.account]:

@@ -138,8 +138,8 @@ async def delete_objects(
 async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> AsyncIterator[_DeletionPlan]:
     """Check a request's deletions, and yield which ones are accepted and which are rejected.
 
-    Inside the ``with`` block, the caller sends the accepted deletions to the object store. Afterwards, this removes any
-    leftovers of deleted versions with the ID ``null``.
+    Inside the ``with`` block, the caller sends the accepted deletions to the object store. This function then cleans
+    up, because some stores delete an object's ``null`` version only partly.
     """
     async with track_write(store, [deletion.name for deletion in deletions]) as write:
         # Wait for exclusive access before planning, so that two conditional deletions take turns instead of rejecting
@@ -220,7 +220,7 @@ async def _send_delete_objects(
 
 
 def _to_delete_object_headers(name: ObjectName, result: Element) -> dict[str, str]:
-    """Build the headers of a DeleteObject response from the result of a batch deletion of a single version.
+    """Convert a DeleteObjects result with one entry into the headers of a DeleteObject response.
 
     Raises ServiceError if the result reports an error.
     """

@@ -24,8 +24,10 @@ class CoordinatorBackedKeyWriter(KeyWriter):
     async def apply(self, change: KeyTransaction, *, revokes_access: bool = False) -> None:  # noqa: ARG002 - it only creates
         """Wait until a coordinator has durably stored the new key.
 
-        Raises DuplicateError if another key has the same alias, and PeerUnavailable on a timeout. If the change only
-        updates a key's last-used time, this raises RepositoryUnavailable immediately instead of waiting.
+        Raises DuplicateError if another key has the same alias, and PeerUnavailable on a timeout.
+
+        An update of a key's last-used time is not worth waiting for. It raises RepositoryUnavailable, because this
+        service cannot write to the repository itself.
         """
         if all(key.replaces for key in change.keys):
             raise RepositoryUnavailable(

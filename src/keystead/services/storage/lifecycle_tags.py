@@ -58,7 +58,7 @@ async def put_lifecycle_rules(store: ObjectStore, amendments: MetadataUpdateStor
     """Replace a bucket's lifecycle rules.
 
     The object store evaluates rules against the tags that an object was uploaded with. Raises LifecycleConflict if a
-    new rule would give a different result for some object's current tags.
+    new rule matches an object's original tags but not its current ones, or the reverse.
     """
     former_rules = await read_lifecycle_rules(store, bucket)
     known = {(former.prefix, former.tags) for former in find_tag_filters(former_rules)}

@@ -83,9 +83,8 @@ class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
             raise ServiceError(
                 "NotImplemented",
                 "The object store (SeaweedFS) cannot make the version with the ID null current again "
-                "while there are older versions. "
-                "To restore that version, copy it to the same object key. "
-                "Otherwise, first delete either that version or the older ones.",
+                "while there are older versions. To restore the null version, copy it to the same object key. "
+                "Alternatively, delete the null version or the older versions first.",
             )
 
 
@@ -99,9 +98,9 @@ def build_null_delete_marker_error() -> ServiceError:
 
 
 def _is_ascending_version_id(version_id: str) -> bool:
-    """Whether a SeaweedFS version ID sorts oldest first, as those created after a ``null`` delete marker do.
+    """Whether a SeaweedFS version ID starts with a plain timestamp instead of the usual inverted one.
 
-    Such an ID begins with its timestamp instead of the inverted timestamp.
+    Such IDs sort oldest first. SeaweedFS creates them after a ``null`` delete marker.
     """
     return version_id < "4"
 

@@ -181,13 +181,19 @@ class ObjectStore:
         headers: Mapping[str, str] | None = None,
         body: bytes | AsyncIterable[bytes] = b"",
     ) -> tuple[aiohttp.ClientResponse, bytes]:
-        """Return the response and its whole body, whatever the status; raises as ``send`` does."""
+        """Send a request, and return the response and its whole body, even for an error status.
+
+        Raises the same errors as ``send``.
+        """
         pool = self._short_pool if isinstance(body, bytes) else self._streaming_pool
         async with await self._send(pool, method, name, query, headers, body) as response:
             return response, await read_body(response)
 
     async def get(self, name: str) -> tuple[bytes, str]:
-        """Return the content and the ETag of an object, both empty if there is none; raises as ``send`` does."""
+        """Return an object's content and ETag, or empty values if the object does not exist.
+
+        Raises ServiceError if the request fails.
+        """
         response, content = await self.read("GET", name)
         if response.status == HTTPStatus.NOT_FOUND:
             return b"", ""

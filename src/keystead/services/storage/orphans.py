@@ -49,10 +49,10 @@ class _Inconclusive(Exception):
 async def find_orphaned_metadata_updates(
     store: ObjectStore, scope: ObjectName, amendments: Collection[str]
 ) -> set[str]:
-    """Return the paths in ``amendments`` whose objects have certainly been deleted or overwritten.
+    """Return the metadata update records whose objects have certainly been deleted or overwritten.
 
-    Each path is that of a record with later changes to an object's metadata. All of the records must belong to the
-    object key in ``scope``, or to the bucket in ``scope`` if no object key is given.
+    ``amendments`` contains the paths of the records to check. They must all belong to the object named by ``scope``, or
+    to its bucket if ``scope.key`` is empty.
     """
     candidates = set(amendments)
     try:
@@ -67,7 +67,7 @@ async def find_orphaned_metadata_updates(
 async def _find_metadata_updates_in_use(
     store: ObjectStore, scope: ObjectName, kind: ListingApi, amendments: set[str]
 ) -> set[str]:
-    """Return the metadata update records that belong, or might belong, to an object in one listing of the bucket."""
+    """List the bucket once, and return the metadata update records whose objects may still exist."""
     by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
     for name in amendments:
         by_key_prefix[name[: name.rfind("-") + 1]].add(name)

@@ -36,7 +36,7 @@ class PartChecksumStore:
         self._randomness = randomness
 
     async def save(self, name: str, key: Secret, checksums: Mapping[str, bytes]) -> None:
-        """Store the checksums of a part by algorithm. ``name`` must be unique to this upload attempt of the part."""
+        """Store a part's checksums, which are keyed by algorithm. Use a new ``name`` each time the part is uploaded."""
         nonce = self._randomness.generate_bytes(NONCE_BYTES)
         content = msgspec.msgpack.encode(checksums)
         await self._store.put(
@@ -67,7 +67,7 @@ class PartChecksumStore:
     ) -> None:
         """Verify the checksums that a client sent for each part and for the whole object.
 
-        ``parts`` has the name of each part's checksum record, and the part's size. Raises ServiceError InvalidPart or
+        ``parts`` contains a (checksum record name, part size) pair for each part. Raises ServiceError InvalidPart or
         BadDigest on a mismatch, and SealError or FormatError for a damaged record.
         """
         if not object_checksums and not any(part_checksums):

@@ -42,7 +42,7 @@ async def raise_if_ceph_lost_upload(store: ObjectStore, path: str, version_id: s
     if version_id in ("", NULL_VERSION) and await _has_empty_object_left_by_ceph(store, path):
         raise ServiceError(
             "ServiceUnavailable",
-            "The object store (Ceph) applied an earlier deletion of the object to this upload. Upload it again.",
+            "The object store (Ceph) lost this upload because of an earlier delete request. Upload the object again.",
         )
 
 

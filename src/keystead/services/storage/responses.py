@@ -107,8 +107,8 @@ _NOT_MODIFIED_HEADERS: Final = ("Cache-Control", "ETag", "Expires", "Last-Modifi
 def convert_etag_for_client(etag: str) -> str:
     """Convert an ETag of the object store to the quoted ETag that clients see.
 
-    The ETag of a single-part object is the MD5 of its ciphertext. Clients would compare it with the MD5 of the
-    plaintext, unless it ends with a part count.
+    A single-part ETag gets a suffix that makes it look like a multipart ETag. Without the suffix, clients would expect
+    the MD5 of the plaintext, but the ETag is the MD5 of the ciphertext.
     """
     bare = etag.strip('"')
     return f'"{bare}"' if "-" in bare else f'"{bare}{_SINGLE_PART_ETAG_SUFFIX}"'
@@ -146,7 +146,7 @@ def build_encryption_headers(key_arn: str) -> dict[str, str]:
 
 
 def to_client_error(error: Exception) -> ServiceError:
-    """Return the error that the client sees. Internal errors only reveal whether a retry may help."""
+    """Return the error that the client sees. An internal error is replaced with a generic one that has no details."""
     if isinstance(error, PeerUnavailable):
         return ServiceError("ServiceUnavailable", "Please reduce your request rate.")
     if not isinstance(error, ServiceError):

@@ -56,7 +56,7 @@ class InFlightWriteTracker:
                     del self._by_path[path]
 
     async def begin_commit(self, write: InFlightWrite) -> None:
-        """Give a write exclusive access to its objects until it ends, waiting for any other write that has it."""
+        """Wait until no other write is committing the same objects, then reserve them until this write ends."""
         await self._wait_for_commits(write)
         write.is_committing = True
 

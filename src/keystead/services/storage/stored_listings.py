@@ -148,7 +148,10 @@ class ObjectStoreListing:
                 yield listed, entry
 
     async def _list_versions_older_than_null_version(self, name: str) -> list[Element]:
-        """Return the versions of one object that are older than its version ``null``, or all if that is gone."""
+        """Return the versions of an object that are older than its ``null`` version.
+
+        If the object no longer has a ``null`` version, all of its versions are returned.
+        """
         versions: dict[str, Element] = {}
         marker = ""
         while True:
@@ -169,9 +172,9 @@ class ObjectStoreListing:
         return [element for element in page if get_local_name(element) in self._kind.entry_elements]
 
     async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
-        """Request one listing page for ``prefix``, and return whether it contains ``entry``.
+        """Fetch one page of the listing, and return whether it contains ``entry``.
 
-        The page starts after the object ``name`` and its version ID ``identifier``.
+        The other arguments select the page, as in ``_fetch_page``.
         """
         return _get_unique_fields_of_version(entry) in map(
             _get_unique_fields_of_version, await self._fetch_page(prefix, name, identifier)
@@ -190,7 +193,10 @@ class ObjectStoreListing:
             is_truncated = listed.findtext("{*}IsTruncated") == "true"
 
     async def _fetch_page(self, prefix: str, name: str = "", identifier: str = "") -> Element:
-        """Return the object store's page that begins after a name and a version ID or upload ID."""
+        """Fetch one page of the listing from the object store.
+
+        ``name`` is the object key to start after, and ``identifier`` is the version ID or upload ID to start after.
+        """
         kind = self._kind
         query = f"{kind.query}&{kind.page_size_parameter}={MAX_PAGE_SIZE}&prefix={quote_name(prefix)}"
         if (
@@ -221,9 +227,10 @@ def _find_names_listed_out_of_order(name: str) -> Iterator[str]:
 
 
 def _select_versions_after(versions: list[Element], identifier: str) -> list[Element]:
-    """Return the versions of an object that are listed after the version ``identifier``.
+    """Return the versions of an object that are listed after the version ID ``identifier``.
 
-    If that version has been deleted, all versions are returned. The exception is ``null``, which is always listed last.
+    If that ID is not in the list, all versions are returned. For the ID ``null``, which is always listed last, the
+    result is empty instead.
     """
     identifiers = [entry.findtext("{*}VersionId") for entry in versions]
     if identifier in identifiers:
@@ -232,5 +239,5 @@ def _select_versions_after(versions: list[Element], identifier: str) -> list[Ele
 
 
 def _get_unique_fields_of_version(entry: Element) -> tuple[str | None, ...]:
-    """Return the fields that distinguish an entry from others with the same listed name."""
+    """Return the fields that identify an object version in a listing: key, version ID, ETag and modification time."""
     return tuple(entry.findtext(f"{{*}}{member}") for member in ("Key", "VersionId", "ETag", "LastModified"))

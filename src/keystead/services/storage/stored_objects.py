@@ -192,7 +192,10 @@ class ObjectReader:
         return ObjectMetadataUpdate(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
 
     async def _read_original_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
-        """Return the tags that the object store has for exactly this object; raises Replaced if it is gone."""
+        """Return the tags that the object store holds for the object version in ``response``.
+
+        Raises the exception ``Replaced`` if another request has deleted or overwritten that version.
+        """
         version = response.headers.get(_VERSION_ID_HEADER, "null")
         if version != "null":  # a version with an ID is never replaced
             name = ObjectName(name.bucket, name.key, version)
@@ -207,10 +210,7 @@ class ObjectReader:
         return parse_tagging_document(tagging)
 
     async def _require_unchanged(self, name: ObjectName, response: aiohttp.ClientResponse) -> None:
-        """Check that the object has not been overwritten or deleted since ``response`` was received.
-
-        Otherwise, raises the exception ``Replaced``.
-        """
+        """Raise ``Replaced`` if the object has been overwritten or deleted since ``response`` was received."""
         current = await self._store.send("HEAD", build_object_path(name), build_query_string_for_object(name))
         current.close()
         if current.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -316,7 +316,7 @@ class RequestAwareObjectReader(ObjectReader):
     async def build_envelope(
         self, data_key: StoredDataKey, key: Secret, described: Mapping[str, str]
     ) -> EnvelopeMetadata:
-        """Return the encryption header for a new object: its encrypted data key, and a tag over its metadata."""
+        """Return the encryption header for a new object: its encrypted data key, and a MAC of its metadata."""
         if not await self._amendments.is_enabled():
             return EnvelopeMetadata(data_key)
         seal = streams.authenticate_metadata_headers(described, key.view, self._randomness)
@@ -337,7 +337,7 @@ class RequestAwareObjectReader(ObjectReader):
     ) -> StoredObject:
         """Return the source of a copy, if it meets the request's conditions and any extra ones.
 
-        Raises as ``find_for_request`` does.
+        Raises the same errors as ``find_object_for_client``.
         """
         source, headers = received.parsed.source, received.parsed.headers
         if source is None:
@@ -366,6 +366,6 @@ def build_object_path(name: ObjectName) -> str:
 
 
 def build_query_string_for_object(name: ObjectName, subresource: str = "") -> str:
-    """Return the query for a subresource of an object or of a version."""
+    """Return the URL query string that selects an object's version and subresource (such as ``tagging``), if any."""
     version = f"versionId={quote_name(name.version)}" if name.version else ""
     return "&".join(part for part in (subresource, version) if part)

@@ -121,7 +121,7 @@ def authenticate_metadata_headers(headers: Mapping[str, str], key: Buffer, rando
 def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
     """Raise SealError unless an object's content headers and user metadata match their authentication tag.
 
-    ``sealed`` is the result of ``authenticate_metadata_headers``.
+    ``nonce_and_tag`` is the result of ``authenticate_metadata_headers``.
     """
     nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
     unseal(key, DomainSeparationLabel.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))

@@ -106,7 +106,7 @@ class LeftoverMetadataCleaner:
         return digests
 
     async def _list_old_records(self, prefix: str) -> list[str]:
-        """Return the object keys of the service's own records under a prefix that are more than a day old.
+        """List the system bucket under ``prefix``, and return the keys of the objects that are over a day old.
 
         Listing stops at about MAX_RECORDS_PER_SWEEP keys, and the next call continues from there.
         """

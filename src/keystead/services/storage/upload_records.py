@@ -26,7 +26,10 @@ def hash_upload_path_and_id(stored_path: str, upload_id: str) -> str:
 
 
 async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
-    """Return the hash of the path and ID of each unfinished multipart upload in a bucket; raises ServiceError."""
+    """Return one hash for each unfinished multipart upload in a bucket; raises ServiceError.
+
+    Each hash covers the object's path and the upload ID.
+    """
     listing = ObjectStoreListing(store, bucket, LIST_MULTIPART_UPLOADS_API)
     digests = {
         hash_upload_path_and_id(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))

@@ -402,7 +402,7 @@ def _parse_part_number(text: str) -> int:
 
 
 def _quote_etag(text: str) -> str:
-    """Return an ETag with quotes, which clients and some object stores leave out."""
+    """Return the ETag in double quotes. Clients and some object stores omit them."""
     return f'"{text.strip().strip(chr(34))}"'
 
 

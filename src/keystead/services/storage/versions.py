@@ -39,7 +39,10 @@ async def read_versioning(store: ObjectStore, bucket: str) -> str:
 
 
 async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_LISTED_VERSIONS) -> list[StoredVersion]:
-    """Return the newest versions of an object; for SeaweedFS, only those in its versions directory."""
+    """Return up to ``limit`` of an object's newest versions.
+
+    On SeaweedFS, this finds only the versions in the directory that SeaweedFS keeps for the object's versions.
+    """
     key, has_versions_directory = encode_object_key(name.key), store.product is ObjectStoreSoftware.SEAWEEDFS
     prefix = key + SEAWEEDFS_VERSIONS_SUFFIX if has_versions_directory else key
     query = f"versions&encoding-type=url&max-keys={limit}&prefix={quote_name(prefix)}"

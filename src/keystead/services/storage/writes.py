@@ -64,7 +64,8 @@ def needs_exclusive_commit(store: ObjectStore, *, is_conditional: bool) -> bool:
 async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: InFlightWrite) -> None:
     """Make other requests for the object wait until this write ends.
 
-    Raises ServiceError if an overlapping request could make the object store evaluate the write's condition wrongly.
+    Raises ServiceError if another write overlapped this one on SeaweedFS, which could then evaluate a precondition such
+    as ``If-Match`` wrongly.
     """
     await store.running_writes.begin_commit(write)
     await check_no_concurrent_write(store, name, write)
@@ -125,7 +126,7 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
     ):
         raise ServiceError(
             "NotImplemented",
-            "The object store (Ceph) loses the tags and locks of a multipart upload. "
+            "The object store (Ceph) does not keep the tags or Object Lock settings of a multipart upload. "
             "Set them after completing the upload.",
         )
 
