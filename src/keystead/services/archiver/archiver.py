@@ -141,10 +141,10 @@ def _filter_audit_trails_by_module(module: bytes, trails: Iterable[str]) -> list
 
 
 def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
-    """Verify an audit file; return the bytes to archive, and the reader positioned at their end.
+    """Verify an audit file with ``reader``, and return the file's content together with ``reader``.
 
-    A last block that a crash left incomplete is cut off. The reader is None if the file is damaged. Raises TrailBroken
-    if the file does not follow the previous one.
+    If a crash left the last block incomplete, that block is cut off. If the file is damaged, None is returned instead
+    of ``reader``. Raises TrailBroken if the file does not follow the previous one.
     """
     try:
         for _ in reader.read(part):
@@ -306,7 +306,7 @@ class Archiver:
         """One entry for each combination of an audit trail and an archive or log collector."""
 
     def collect_samples(self) -> Iterator[Sample]:
-        """Yield a metric for each archive and log collector: the number of audit files that it has not received."""
+        """Yield the number of undelivered audit files for each archive and log collector."""
         for name in dict.fromkeys(destination.name for destination in self._destinations):
             yield UNARCHIVED_AUDIT_FILES_METRIC.sample(
                 sum(destination.missing_count for destination in self._destinations if destination.name == name), name

@@ -114,7 +114,7 @@ class Agent:
             await self._etcd.stop()
 
     async def terminate_untrusted_sessions(self, server: Queries) -> None:
-        """Terminate the sessions whose certificates this host's PostgreSQL no longer accepts, until cancelled."""
+        """Terminate PostgreSQL sessions whose client certificates are no longer trusted. Runs until cancelled."""
         while True:
             signers, revoked = (
                 ",".join(host.signer.hex() for host in self._all_hosts),
@@ -125,7 +125,7 @@ class Agent:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def run_stalled_primary_failover(self, server: Queries) -> None:
-        """Take part in failing over from a PostgreSQL primary that no standby replicates from, until cancelled."""
+        """Take part in a failover whenever no standby replicates from the primary. Runs until cancelled."""
         await self._takeover.run(self.list_takeover_hosts, lambda: self.monitor.statuses, server)
 
     def list_takeover_hosts(self) -> list[str]:
@@ -155,7 +155,7 @@ class Agent:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def remove_expired_data_directories(self, clock: Clock, server: Queries) -> None:
-        """Delete this host's old PostgreSQL data directories once they exceed the retention limits, until cancelled."""
+        """Delete old PostgreSQL data directories that exceed the retention limits. Runs until cancelled."""
         while True:
             copies = await asyncio.to_thread(
                 former_data.list_old_data_directories, self._folders.own / files.OLD_DATA_DIRECTORY

@@ -83,10 +83,10 @@ class ClientCertificates:
         return [signer for signer, record in self._records.items() if record.is_shared_revoked]
 
     async def synchronize(self, etcd: Etcd, hosts: Sequence[DatabaseHostAnnouncement]) -> None:
-        """Publish this host's record, and load the records of all hosts; raises PeerUnavailable.
+        """Publish this host's client certificates in etcd, and load those of all hosts; raises PeerUnavailable.
 
-        Call this only after PostgreSQL was given the result of ``list_certificates_to_trust``, because the published
-        record tells the other hosts that this host's server accepts those certificates.
+        This also tells the other hosts which certificates this host's server accepts. So call it only after PostgreSQL
+        has been given the result of ``list_certificates_to_trust``.
         """
         published = await etcd.read_prefix(_ETCD_KEY_PREFIX)
         own_record = HostCertificatesRecord(
@@ -110,9 +110,9 @@ class ClientCertificates:
         return self._public.read(service_users.FLAG_FILE_FOR_PER_SERVICE_USERS) is not None
 
     def activate_if_accepted_by_all_hosts(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
-        """Switch this host to one client certificate per service, once the servers trust those certificates.
+        """Let each service on this host use its own client certificate, once all ``active_hosts`` trust them.
 
-        ``serving`` lists the hosts whose database servers must trust them: those that are reachable and up to date.
+        ``active_hosts`` are the hosts whose database servers are reachable and up to date.
         """
         own_record = self._records.get(self._own.signer.hex())
         if (

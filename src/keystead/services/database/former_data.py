@@ -31,7 +31,7 @@ class OldDataDirectory(msgspec.Struct, frozen=True):
 
 
 def format_old_data_directory_name(now_ms: int) -> str:
-    """Return the name, a timestamp, under which a replaced PostgreSQL data directory is kept."""
+    """Return the timestamp that is used as the name of a replaced PostgreSQL data directory."""
     return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_DIRECTORY_TIMESTAMP_FORMAT)
 
 

@@ -96,8 +96,8 @@ class HealthMonitor:
     async def _stop_postgresql(self) -> None:
         """Stop this host's PostgreSQL, so that the synchronous standby takes over just as it would after a crash.
 
-        A regular switchover would need this host's etcd, which does not run on a full disk. And without that etcd,
-        Patroni's failsafe mode keeps a running primary in place.
+        A regular switchover is impossible, because this host's etcd cannot run on a full disk. Patroni would not demote
+        the primary either: its failsafe mode keeps the primary running while etcd is down.
         """
         self._log.log_throttled("error", "disk_full_handing_over", free_bytes=self._disks[self._own.name].free_bytes)
         command = ("stop", "--mode=fast", "--no-wait", f"--pgdata={self._folders.own / files.DATA_DIRECTORY}")

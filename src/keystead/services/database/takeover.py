@@ -130,7 +130,10 @@ class TakeoverParticipant:
         return False
 
     async def _build_failover_vote(self, sync_revision: int, server: Queries) -> TakeoverVote | None:
-        """Return this server's final WAL position; None while it could still stream from the primary."""
+        """Return this server's vote in a failover, which states its timeline and final WAL position.
+
+        Returns None while the server could still stream from the primary.
+        """
         rows = await server.fetch(_SELECT_FINAL_WAL_POSITION)
         status = await self._patroni.fetch_status()
         if (

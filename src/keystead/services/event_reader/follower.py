@@ -54,7 +54,7 @@ class TrailFollower:
         """The Unix time at which the index last had everything that the module had written."""
 
     async def fetch_signed_end_of_audit_trail(self, account: str) -> bytes:
-        """Ask the security module which audit record is an account's latest, and return the signed response.
+        """Return the security module's signed statement of where an account's audit trail currently ends.
 
         Raises PeerUnavailable or Refusal.
         """
@@ -122,7 +122,7 @@ class TrailFollower:
         self._is_indexed = True
 
     def _index_blocks(self, response: LiveAuditFileChunk, written: bytes) -> None:
-        """Index the complete audit file blocks in ``written``, and keep an incomplete last block for the next call."""
+        """Index the blocks in this piece of an audit file. A partial block at the end is kept for the next call."""
         position, view = self._position, memoryview(written)
         end, digest = 0, position.digest if position.end else INITIAL_CHAIN_DIGEST
         records: list[bytes] = []

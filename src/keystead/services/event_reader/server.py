@@ -74,7 +74,7 @@ class EventReader:
         yield EVENT_INDEX_LAG_METRIC.sample(max((now - until) / 1000 for until in followed) if followed else 0.0)
 
     async def run(self) -> None:
-        """Follow every module, including those that start later, until cancelled."""
+        """Keep indexing the audit trails of all modules, including modules that start later. Runs until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._enforce_retention())
             tasks.create_task(self._upgrade_index())
@@ -84,7 +84,7 @@ class EventReader:
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     def add_new_modules(self) -> list[str]:
-        """Create a follower for each module that has none yet, and return the addresses of those modules."""
+        """Create a ``TrailFollower`` for each newly discovered module, and return the new modules' addresses."""
         new = sorted(set(self._modules()) - self._followers.keys())
         self._followers |= {
             address: TrailFollower(self._network, address, self._index, self._clock, self._report) for address in new
@@ -99,7 +99,7 @@ class EventReader:
         del self._followers[address]
 
     async def catch_up(self, address: str) -> None:
-        """Index the new records in a security module's audit trail. If the module or the disk fails, only log that."""
+        """Index the new records in a security module's audit trail. Module and SQLite errors are logged, not raised."""
         try:
             await self._followers[address].catch_up()
         except (PeerUnavailable, Refusal, sqlite3.Error) as error:
@@ -119,9 +119,9 @@ class EventReader:
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     async def _upgrade_index(self) -> None:
-        """Count the events that were indexed before the index had event counters.
+        """Backfill the event counters of an index that was created before counters existed.
 
-        Works in batches, so that queries are served in between.
+        This runs in batches, so that queries can be served in between.
         """
         while True:
             with suppress(sqlite3.Error, OSError):  # retried in the next round
@@ -228,8 +228,9 @@ class EventReader:
     ) -> tuple[tuple[bytes, ...], bool]:
         """Return enough audit records for a page, newest first, and whether there are more.
 
-        The audit trail stores records in groups, which are verified as a whole. Unless the query filters by an
-        attribute, the result also includes the newest group from before the query's start time, if there is one.
+        Unless the query filters by an attribute, records are returned in the groups in which they were stored, because
+        a group can be verified only as a whole. The result then also includes the last group before the query's start
+        time, if there is one.
         """
         found: list[bytes] = []
         events = size = 0
