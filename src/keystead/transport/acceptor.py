@@ -29,7 +29,7 @@ class SiblingProcesses(Protocol):
         """
 
     def publish_connection_count(self) -> None:
-        """Let the siblings know that this process has accepted a connection."""
+        """Share this process's connection count with the other processes that accept on the same socket."""
 
 
 class Acceptor:

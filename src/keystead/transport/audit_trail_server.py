@@ -127,8 +127,8 @@ class ArchiverConnection(ChannelHandler):
     def _remove_file(self, request: archiving.RemoveAuditFileRequest) -> None:
         """Remove an audit file that the archiver has stored.
 
-        Raises SignatureError unless the archiver signed the request. Raises NotArchived if the file may not be removed.
-        If the disk fails, the exception is ``NotWrittenDown``.
+        Raises SignatureError unless the archiver signed the request, NotArchived if the file may not be removed, and
+        NotWrittenDown on a disk error.
         """
         if self._policy.archiver is None:
             raise SignatureError("no archiver is configured")

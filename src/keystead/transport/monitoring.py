@@ -74,7 +74,7 @@ class _ReportReceiver(ChannelHandler):
         self.report: asyncio.Future[MonitoringReport] = asyncio.get_running_loop().create_future()
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Wait for the report."""
+        """Do nothing: the monitored process sends its status report without being asked."""
 
     def on_channel_message(self, message: Buffer) -> None:
         """Decode the report."""

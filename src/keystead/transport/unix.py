@@ -141,7 +141,7 @@ class UnixChannel(asyncio.Protocol, Channel):
             self._dispatch_messages(memoryview(data))
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
-        """Notify the handler."""
+        """Tell the channel's message handler that the connection has closed."""
         self._transport = None
         self._received.clear()
         if not self.is_other_user:
@@ -268,10 +268,10 @@ class BoundSocket:
         self.socket.listen(_LISTEN_BACKLOG)
 
     def release(self) -> None:
-        """Release the address after the socket has been closed.
+        """Remove the socket file and release its lock. Call this after closing the socket.
 
-        If the directory was replaced in the meantime, for example by retrying an interrupted first start, the socket
-        file now there belongs to another process and is left alone.
+        If the directory has since been deleted and recreated, as when an interrupted first start is retried, the socket
+        file belongs to another process and is not removed.
         """
         with suppress(FileNotFoundError):
             if os.path.samestat(os.fstat(self._lock), _get_lock_path(self._path).stat()):
@@ -313,7 +313,10 @@ def list_worker_addresses(address: str) -> list[str]:
 
 
 def remove_extra_worker_sockets(address: str, number: int) -> None:
-    """Remove the sockets of workers above ``number``, left behind when an earlier run with more workers was killed."""
+    """Remove all worker sockets except the first ``number``.
+
+    Extra sockets remain when an earlier run with more workers was killed.
+    """
     for worker_address in list_worker_addresses(address)[number:]:
         for path in (parse_socket_path(worker_address), _get_lock_path(parse_socket_path(worker_address))):
             path.unlink(missing_ok=True)

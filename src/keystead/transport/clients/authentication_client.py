@@ -2,7 +2,7 @@
 
 If no batch is in flight, one is sent as soon as the event loop has no more requests to read. Otherwise it is sent when
 the previous batch returns. Batches therefore grow with the load, and a lone request does not wait. Once
-MIN_REQUESTS_FOR_SECOND_BATCH are waiting, they are sent as a second batch in flight, so that both processes work in
+MIN_REQUESTS_TO_SEND_IMMEDIATELY are waiting, they are sent as a second batch in flight, so that both processes work in
 parallel instead of taking turns.
 
 One service is active, normally the one on this host. The others stay connected, and take over if it disconnects, stops
@@ -132,7 +132,10 @@ class AuthenticationClient:
         return self._batch_metrics.collect_samples(len(self._waiting), "authentication", "")
 
     def authenticate(self, request: AuthenticationRequest | KmipRequest) -> PendingReply[AuthenticatedRequest]:
-        """Authenticate a request. Awaiting the result raises the ServiceError for the client, or PeerUnavailable."""
+        """Queue a request for authentication, and return an awaitable result.
+
+        The result raises ServiceError if the request is rejected, or PeerUnavailable if no service responds.
+        """
         return self._enqueue(request)
 
     def authorize(self, request: StorageRequest) -> PendingReply[AuthorizedStorageRequest]:
@@ -188,7 +191,7 @@ class AuthenticationClient:
         self._choose_service()
 
     def answer_challenge(self, service: "_ServiceConnection", channel: Channel, challenge: Challenge) -> None:
-        """Sign the service's challenge, after which batches can be sent to it."""
+        """Sign an authentication service's challenge, and mark that service as ready for requests."""
         signature = self._key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge.nonce)
         channel.send(encode(ChallengeResponse(self._operator, signature)))
         self._ready[service.address] = service
@@ -225,7 +228,10 @@ class AuthenticationClient:
             pending.verdict.resolve(verdict)
 
     def handle_disconnect(self, service: "_ServiceConnection") -> None:
-        """Resend the requests in flight to another service, or to this one after it reconnects."""
+        """Requeue the unanswered requests of a lost connection.
+
+        They are sent to another service, or to the same one after it reconnects.
+        """
         if self._ready.get(service.address) is service:
             del self._ready[service.address]
         unanswered = [pending for sent in service.in_flight for pending in sent.pending]
@@ -291,10 +297,10 @@ class AuthenticationClient:
             asyncio.get_running_loop().call_soon(self._gather_requests, 0)
 
     def _gather_requests(self, previous_count: int) -> None:
-        """Send the waiting requests once an event loop iteration passes without a new one, or the batch is full.
+        """Send the waiting requests when the batch is full or has stopped growing.
 
-        Waiting makes batches larger, because requests often arrive together. ``previous_count`` is the number that were
-        waiting in the previous iteration.
+        Requests often arrive together, so this checks again in each event loop iteration. ``previous_count`` is the
+        queue length at the previous check.
         """
         if previous_count < len(self._waiting) < BATCH_FLUSH_THRESHOLD_REQUESTS:
             asyncio.get_running_loop().call_soon(self._gather_requests, len(self._waiting))
@@ -389,7 +395,10 @@ class _ServiceConnection(ChannelHandler):
         self.channel = channel
 
     def on_channel_message(self, message: Buffer) -> None:
-        """Answer a challenge, or deliver a batch of verdicts; close the channel after any other message."""
+        """Handle a challenge or a batch of results from the authentication service.
+
+        Any other message closes the channel.
+        """
         channel = self.channel
         if channel is None:
             return

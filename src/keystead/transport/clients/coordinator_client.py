@@ -23,9 +23,10 @@ async def install_domain_token(
 ) -> coordination.InstalledVersion:
     """Have the coordinator install a domain token, and return when every member module has it or a later one.
 
-    Cancelling this call does not stop the installation. It waits up to ``timeout_seconds`` for the coordinator to
-    start, and as long again for it to accept the token; with None the caller must limit the time. Raises the
-    coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
+    Cancelling this call does not stop the installation. ``timeout_seconds`` applies separately to connecting and to
+    waiting for the token to be accepted. If it is None, the caller must set its own timeout.
+
+    Raises Refusal if the coordinator rejects the token. After PeerUnavailable, the call can be retried.
     """
     async with _Connection() as connection:
         await connection.connect_with_retry(network, address, timeout_seconds)

@@ -121,7 +121,7 @@ class _Connection(ChannelHandler):
             self._channel.close()
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Wait for the challenge."""
+        """Store the channel. Nothing is sent until the authentication service has sent its challenge."""
         self._channel = channel
 
     def on_channel_message(self, message: Buffer) -> None:

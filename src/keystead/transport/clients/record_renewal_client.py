@@ -35,6 +35,8 @@ async def reencrypt_bucket_records(
     except TimeoutError:
         raise PeerUnavailable("the authentication service did not respond in time") from None
     except Refusal as refusal:
-        raise PeerUnavailable(f"the authentication service failed to re-encrypt the records: {refusal}") from None
+        raise PeerUnavailable(
+            f"the authentication service failed to re-encrypt the bucket records: {refusal}"
+        ) from None
     finally:
         connection.close()

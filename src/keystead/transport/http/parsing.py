@@ -350,7 +350,7 @@ class RequestReader:
         )
 
     def _reserve_memory(self, size: int) -> None:
-        """Account for memory, and reject the request if all connections together use too much."""
+        """Count ``size`` more buffered bytes; reject the request if all connections together exceed the limit."""
         self._buffered_bytes += size
         self._total_buffered.size += size
         if self._total_buffered.size > self._limits.max_buffered_bytes:
@@ -398,7 +398,7 @@ class RequestReader:
                 raise RequestRejected(self._rejection or Rejection.MALFORMED) from None
 
     def _rebuild_head_without_upgrade(self) -> bytes:
-        """Return the head that was just parsed, without ``Upgrade`` (RFC 9110, section 7.8)."""
+        """Return the request line and headers that were just parsed, without ``Upgrade`` (RFC 9110, section 7.8)."""
         parser = self._parser
         first = b"%b %b HTTP/%b\r\n" % (parser.get_method(), self._url, parser.get_http_version().encode())
         headers = zip(self._header_names, self._values, strict=True)

@@ -239,7 +239,7 @@ class Connection(asyncio.Protocol, Responder):
             self._transport.write(_CONTINUE_RESPONSE)
 
     def _resume_reading(self) -> None:
-        """Resume reading, with a new deadline for a request that has begun."""
+        """Resume reading, and restart the timeout of any partly received request."""
         self._is_paused = False
         self._transport.resume_reading()
         self._deadline = self._compute_read_deadline()
@@ -306,7 +306,10 @@ class Connection(asyncio.Protocol, Responder):
             self._set_timer(now + self._limits.linger_seconds)
 
     def _compute_next_check_time(self, now: float) -> float:
-        """Return when the timer should next fire: at the deadline, or sooner if a new deadline could expire first."""
+        """Return when to check for a timeout next: at the deadline, but at most one shortest timeout from now.
+
+        That way the timer also fires in time for any deadline that is set in the meantime.
+        """
         limits = self._limits
         latest = now + min(
             limits.first_byte_timeout_seconds,
@@ -350,7 +353,7 @@ class HttpServer:
             yield metrics.HTTP_REJECTIONS_METRIC.sample(count, reason.name.lower())
 
     async def serve(self, listener: socket.socket) -> None:
-        """Serve clients that connect to a listening socket, which is closed at the end."""
+        """Serve clients on a listening socket until the server is stopped, then close the socket."""
         shared = self._shared
         listener.listen(_LISTEN_BACKLOG)
         handshake_timeout_seconds = shared.limits.first_byte_timeout_seconds if self._tls else None

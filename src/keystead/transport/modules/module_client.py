@@ -196,7 +196,7 @@ class ModuleClient:
 
 @asynccontextmanager
 async def keep_connected(*clients: ModuleClient) -> AsyncIterator[None]:
-    """Keep the clients connected within the block."""
+    """Keep the clients connected for the duration of an ``async with`` block."""
     tasks = [asyncio.create_task(client.run()) for client in clients]
     try:
         yield

@@ -3,7 +3,7 @@
 An item is one KMS request with its key records, and a frame is one encrypted message with a batch of items. Any module
 can execute any item. Items wait in one queue. If no frame is in flight, one is sent on the next event loop iteration;
 otherwise it is sent when the previous frame returns. Frames therefore grow with the load, and a lone item does not
-wait. Once MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH are waiting, they are sent as a second frame in flight, so that both
+wait. Once MIN_REQUESTS_TO_SEND_IMMEDIATELY are waiting, they are sent as a second frame in flight, so that both
 processes work in parallel instead of taking turns. All frames go to one module, which keeps its caches warm, until it
 cannot keep up.
 
@@ -176,7 +176,7 @@ class ModulePool(ConnectedModules):
         return session
 
     def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
-        """Return the metric samples about the region's modules and batches."""
+        """Yield metrics about the region's modules and the batches of requests sent to them."""
         yield from super().collect_samples(region)
         yield from self._batch_metrics.collect_samples(len(self._waiting), "modules", region)
 
@@ -246,13 +246,12 @@ class ModulePool(ConnectedModules):
             await self._became_ready.wait()
 
     def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> PendingReply[WorkItemResult]:
-        """Queue a KMS request for a security module, and return its result, which must be awaited.
+        """Queue a KMS request for a security module, and return an awaitable result.
 
-        The argument ``voucher`` is the authentication service's encrypted session key. The module needs it to verify
-        that the request was authenticated. ``digest`` is the SHA-256 of the request body, if the caller has already
-        computed it.
+        ``voucher`` is the authentication service's encrypted session key, which the module needs to verify that the
+        request was authenticated. ``digest`` is the SHA-256 of the request body, if the caller has already computed it.
 
-        Awaiting raises PeerUnavailable if no module responds within WORK_ITEM_TIMEOUT_SECONDS. It raises
+        The result raises PeerUnavailable if no module responds within WORK_ITEM_TIMEOUT_SECONDS. It raises
         LimitExceededException if the request and its key records are too large, which can happen only if the keys have
         many grants.
         """
@@ -421,7 +420,7 @@ class ModulePool(ConnectedModules):
                     self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts)
 
     def _check_batching_delay(self) -> None:
-        """Allow waiting items to go to another module once the frame in flight has taken too long."""
+        """Send the queued requests to another module if the batch in flight has exceeded the batching delay."""
         self._frame_timer = None
         if not (self._waiting and self._busy):
             return
