@@ -123,7 +123,7 @@ def test_a_domain_of_version_0_2_is_restored_with_one_authentication_service(tmp
 
 
 def test_restored_data_without_the_key_of_a_pod_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(NotFoundError, match="no key for the link service of keystead-identity"):
+    with pytest.raises(NotFoundError, match="lacks their host keys: keystead-identity"):
         make_kubernetes_objects(tmp_path, {*POD_SERVICES} - {"identity"})
 
 

@@ -170,7 +170,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
         (("kmip", "--kmip-tls-name", "https://kmip.example"), "not a host name"),
         (("kmip", "--kmip-port", "7600"), "cannot use port 7600, because the front end uses it"),
         (("audit", "--audit-archive", "relative"), "absolute path"),
-        (("fetcher", "--issuer-host", "other.example"), "already has that service"),
+        (("fetcher", "--issuer-host", "other.example"), "already has the fetcher service"),
         (("keystores",), "key-stores.toml"),
     ],
 )
@@ -192,7 +192,7 @@ def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pyte
     front_end.write_text(text.replace(str(production.CERTIFICATE_KEY_FILE), key))
     for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
         assert run_add_service(root, "identity", *options) == ExitStatus.USAGE
-        assert "could impersonate the identity service" in capsys.readouterr().err
+        assert "the identity service needs its own TLS key" in capsys.readouterr().err
     assert run_add_service(root, "kmip", "--kmip-tls-cert", certificate, "--kmip-tls-key", key) == ExitStatus.USAGE
     assert "the kmip service must not share the front end's TLS key" in capsys.readouterr().err
 

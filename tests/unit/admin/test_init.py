@@ -367,7 +367,7 @@ def test_options_that_no_service_could_use_are_rejected_first(
 def test_a_host_cannot_join_a_kubernetes_installation(root: Path) -> None:
     """Their links are in the domain from the start."""
     invitation: Any = None
-    with pytest.raises(UsageError, match="cannot join a Kubernetes installation"):
+    with pytest.raises(UsageError, match="does not support Kubernetes"):
         join_domain(
             make_host_options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True
         )

@@ -74,7 +74,7 @@ def test_a_non_member_does_not_invalidate_a_receipt(shredded_key: ShreddedKey) -
 
 @pytest.mark.parametrize(
     ("other", "told"),
-    [(PeerUnavailable("down"), "did not sign"), (NotShredded("not yet"), "refused to sign: not yet")],
+    [(PeerUnavailable("down"), "did not sign"), (NotShredded("not yet"), "refused to sign the receipt: not yet")],
 )
 def test_a_member_that_does_not_sign_is_reported(
     shredded_key: ShreddedKey, other: Refusal | PeerUnavailable, told: str

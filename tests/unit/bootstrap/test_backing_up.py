@@ -382,7 +382,7 @@ def test_the_output_explains_how_to_open_records_under_a_retired_domain_key(
 def test_a_backup_does_not_overwrite_a_file(data: Path, tmp_path: Path) -> None:
     """Perhaps that is the last good one."""
     (tmp_path / "keystead.backup").write_bytes(b"another")
-    with pytest.raises(OperatorError, match="there is already a file"):
+    with pytest.raises(OperatorError, match="already exists"):
         create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert (tmp_path / "keystead.backup").read_bytes() == b"another"
 

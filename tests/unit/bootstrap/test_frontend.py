@@ -54,7 +54,7 @@ PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {
         {"regions": [make_region_configuration(Path("/"), domain="my domain")]},
         "'my domain' is not a domain id",
     ),
-    "no region": ({"regions": []}, "regions is empty"),
+    "no region": ({"regions": []}, "'regions' is empty"),
     "a domain directory without a domain": ({}, "valid chain of tokens for the domain: there is no genesis"),
 }
 

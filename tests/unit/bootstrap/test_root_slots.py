@@ -99,10 +99,10 @@ def test_modules_that_start_together_hold_each_others_root_secrets(tmp_path: Pat
 @pytest.mark.parametrize(
     ("before", "after", "error", "told"),
     [
-        ({"root_slot": "file"}, {}, OperatorError, "is in a file"),
+        ({"root_slot": "file"}, {}, OperatorError, "from a file to memory"),
         ({}, {"root_slot": "file"}, OperatorError, "only in memory"),
         ({}, {"keepers": ""}, UsageError, "no other module is configured"),
-        ({}, {"root_slot": "pkcs11"}, UsageError, "no hardware security module is configured"),
+        ({}, {"root_slot": "pkcs11"}, UsageError, "no HSM is configured"),
     ],
     ids=["from file to memory", "from memory to file", "without keepers", "without a device"],
 )

@@ -125,7 +125,7 @@ def test_no_backup_follows_a_symlink_in_another_users_directory(
     with pytest.raises(ForbiddenError, match="is a symbolic link"):
         create_backup(data, theirs / "backups" / "keystead.backup", root_slots=False)
     (theirs / "keystead.backup").symlink_to(effective / "new")
-    with pytest.raises(ForbiddenError, match="already a file"):
+    with pytest.raises(ForbiddenError, match="already exists"):
         create_backup(data, theirs / "keystead.backup", root_slots=False)
     assert not list(effective.iterdir())
 

@@ -92,7 +92,7 @@ def last_device(domain: ModuleDomain) -> tuple[DomainState, str]:
 def test_the_loss_of_customers_keys_has_to_be_accepted(last_device: tuple[DomainState, str]) -> None:
     """They are lost with the last hardware security module that has them."""
     state, last = last_device
-    with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
+    with pytest.raises(ForbiddenError, match="may exist only in the HSMs being removed"):
         build_change_to_remove_member(state, last, lost=True)
     assert build_change_to_remove_member(state, last, lost=True, loses_keys=True).lost
     other = next(one.name for one in state.members if one.name != last)
@@ -105,7 +105,7 @@ def test_a_parked_member_may_have_the_last_customers_keys(
     """A drop removes it from the domain."""
     state, last = last_device
     peers, key = DomainPeers(domain), state.newest_key_id.hex()
-    with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
+    with pytest.raises(ForbiddenError, match="may exist only in the HSMs being removed"):
         build_change_to_drop_domain_key(state, peers, key, [last])
     assert len(build_change_to_drop_domain_key(state, peers, key, [last], loses_keys=True).parked) == 1
 

@@ -96,7 +96,7 @@ def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Pat
         read_domain(make_document_location(directory, "a name"))
     with pytest.raises(OperatorError, match="is not a domain directory"):
         read_domain(make_document_location(tmp_path / "empty", "00" * 32))
-    with pytest.raises(OperatorError, match="only with the domain's id"):
+    with pytest.raises(OperatorError, match="the domain's id is needed"):
         read_domain(make_document_location(directory, None))
     with pytest.raises(OperatorError, match="no Keystead installation"):
         read_domain(DomainDocumentLocation(data=tmp_path / "nothing"))

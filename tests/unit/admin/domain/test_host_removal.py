@@ -110,7 +110,7 @@ def test_a_first_host_that_got_its_name_later_can_leave() -> None:
 def test_the_first_host_is_not_guessed_among_several_links() -> None:
     domain = Domain(is_named=False)
     domain.change(AddOperator(make_person("gateway", Permission.LINK).operator))
-    with pytest.raises(FormatError, match=r"the hosts are host-b, host-c$"):
+    with pytest.raises(FormatError, match=r"known hosts: host-b, host-c$"):
         domain.build("gateway")
 
 
@@ -149,12 +149,12 @@ def test_an_entry_without_a_known_host_is_removed_only_when_it_is_named(domain: 
 
 @pytest.mark.parametrize("name", ["host-c-identity", "ada", "nobody", ""])
 def test_entries_of_another_host_cannot_be_added_to_a_host_removal(domain: Domain, name: str) -> None:
-    with pytest.raises(FormatError, match="not assigned to a host: there are none"):
+    with pytest.raises(FormatError, match="belong to no host: there are none"):
         domain.build("host-b", also=(name,))
 
 
 def test_an_unknown_host_is_refused(domain: Domain) -> None:
-    with pytest.raises(FormatError, match="no host 'host-d'; the hosts are host-a, host-b, host-c"):
+    with pytest.raises(FormatError, match="no host 'host-d'; known hosts: host-a, host-b, host-c"):
         domain.build("host-b", "host-d")
 
 
