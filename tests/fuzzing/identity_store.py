@@ -130,7 +130,7 @@ def check_fetched_keys(data):
 
     async def store(url, keys):
         stored = service.credentials.current
-        service.credentials.store(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
+        service.credentials.save_new_version(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
     async def seek():
         try:

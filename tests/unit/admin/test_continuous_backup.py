@@ -313,7 +313,7 @@ def test_users_are_not_ahead_of_keys_while_the_target_catches_up(host, monkeypat
     host.create("c", "d")
     host.save_users(b"second")
     for _ in range(2):
-        assert not host.run(host.shipper.ship())
+        assert not host.run(host.shipper.upload_next_segment())
     keys, users, report = host.restore()
     assert (keys, users) == ("ab", b"first")
     assert "needs a domain version" in report.stopped_by

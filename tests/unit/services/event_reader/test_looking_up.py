@@ -268,7 +268,7 @@ def test_the_index_is_kept_when_a_module_begins_a_new_audit_file(lookup, tmp_pat
     host = lookup.hosts["module-2"]
     monkeypatch.setattr("tests.simulators.modules.MemoryLog", lambda _: HostLog(tmp_path / "trail"))
     host.start()
-    lookup.front_ends = lookup.sessions()
+    lookup.front_ends = lookup.make_front_ends()
     key = lookup.key()
     for count in (1, 2, 3):
         encrypt(lookup, key, module=1)

@@ -199,7 +199,7 @@ def test_connecting_and_closing_is_not_reported(listener):
     with KmipClient(files):
         pass
     assert is_served(files)
-    assert listener.rejections.reset_database()
+    assert listener.rejections.empty()
 
 
 @pytest.mark.parametrize(

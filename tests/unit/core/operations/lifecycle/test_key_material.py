@@ -33,7 +33,7 @@ class RotatedKey:
 
     def list_materials(self, **members: Any) -> Any:
         """Return the list of key materials."""
-        return self.service.call(LIST_KEY_MATERIALS_OPERATION, key_id=self.key, **members).list_materials
+        return self.service.call(LIST_KEY_MATERIALS_OPERATION, key_id=self.key, **members).materials
 
     def call_end_key_material(self, version: int, **members: Any) -> Any:
         """End the material of a version."""
