@@ -415,9 +415,9 @@ def decode_message_to_front_end(message: Buffer) -> ToFrontEnd:
 
 
 def decode_message_to_peer_service(message: Buffer) -> ToOtherService:
-    """Decode a message that one authentication service receives from another; raises FormatError.
+    """Decode a message from another host's authentication service; raises FormatError.
 
-    The receiver is the service that has requested the identity store or its key.
+    The message is a challenge, or the response to a request for the identity store or its key.
     """
     return _peer_codec.decode(message)
 

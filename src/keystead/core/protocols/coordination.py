@@ -146,7 +146,7 @@ class InstallDomainTokenRequest(msgspec.Struct, frozen=True, array_like=True, ta
 
 
 class WaitForDomainVersionRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Request to wait until every member has this version or a later one. The response is InstalledVersion."""
+    """Request to wait until every member has this version or a later one. The response is InstalledDomainVersion."""
 
     version: Version
 

@@ -39,10 +39,11 @@ HOST_ANNOUNCEMENT_CODEC: Final = SignedMessageCodec(
 
 
 def verify_database_host_announcement(encoded: bytes, name: str, state: DomainState) -> DatabaseHostAnnouncement:
-    """Verify and return the database server announcement from the host with this name; raises a Refusal.
+    """Verify the signed message in which the host ``name`` announces its database server's address and certificates.
 
-    No single compromised service can add a database server. A host's link service delivers the announcement but cannot
-    sign it, and its coordinator can sign one but cannot deliver it.
+    Returns the decoded message, or raises a Refusal. Two services on that host must cooperate: the coordinator signs
+    the message, and the link service, which connects the hosts, delivers it. So neither can add a database server alone
+    if it is compromised.
     """
     introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     # A compromised link service alone must not be able to add its own server to the database cluster.

@@ -11,7 +11,7 @@ from keystead.core.encoding import StrictCodec
 
 
 class KeySetRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A request for an issuer's public keys. The response is a ``KeySetResponse``."""
+    """A request for an issuer's public keys. The response is a ``JwksResponse``."""
 
     issuer: Annotated[str, msgspec.Meta(max_length=255)]
     """The issuer's URL."""

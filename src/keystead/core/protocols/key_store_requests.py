@@ -152,10 +152,7 @@ def verify_response(
 
 
 def is_idempotent(encoded: bytes) -> bool:
-    """Return whether a key store request is known to be safe to retry.
-
-    Does not verify the request's signature; the front end uses this.
-    """
+    """Return whether a key store request is known to be safe to retry. The request's signature is not verified."""
     try:
         request = _request_codec.decode(encoded)
     except FormatError:  # from a module of a newer version

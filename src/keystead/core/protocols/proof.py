@@ -136,9 +136,9 @@ class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def authenticated_condition_values(self) -> dict[str, str]:
-        """The policy condition keys for which a module trusts the authentication service.
+        """The values of the policy condition keys that come from the authentication service.
 
-        The module computes all other condition keys itself, and ignores their values in ``context``.
+        A security module computes all other condition keys itself, and ignores their values in ``context``.
         """
         return {key: value for key, value in self.context.items() if _strip_tag_key(key) in _PROOF_CONDITION_KEYS}
 
@@ -210,7 +210,7 @@ def get_encoded_caller_claims(proof: bytes) -> bytes:
 
 
 def _get_offset_after_client_signature(proof: bytes) -> int:
-    """Return the offset at which the client's signature ends, in a proof that has one."""
+    """Return the offset just past the client's signature in an authentication proof, which must contain a signature."""
     start = _HEADER_BYTES + _SIGNATURE_LENGTH_BYTES
     return start + int.from_bytes(proof[_HEADER_BYTES:start], "big")
 
@@ -275,7 +275,7 @@ def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now
 
 
 def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
-    """Verify that the client signed exactly this request, and return the claims with their ``signed`` field set.
+    """Verify that the client signed exactly this request; return a copy of ``claims`` that includes the signature.
 
     Checking the body is not enough. A DescribeKey body is also valid for ShredKey, so a compromised authentication
     service could claim a different action than the client signed.

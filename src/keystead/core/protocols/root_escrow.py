@@ -23,11 +23,11 @@ SealedSecrets = Annotated[bytes, msgspec.Meta(max_length=MAX_SEALED_SECRETS_BYTE
 
 
 class StoreSecretsRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Replaces the root secrets held under the id ``slot``. The response is EscrowReadyResponse."""
+    """Replaces the root secrets held under the id ``slot``. The response is ReadyToStoreSecretsResponse."""
 
     slot: Bytes16
     sealed: SealedSecrets
-    """Sealed to the key from the last EscrowReadyResponse."""
+    """Sealed to the key from the last ReadyToStoreSecretsResponse."""
 
 
 class FetchSecretsRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -25,7 +25,7 @@ class MessageSignedByModule(Protocol):
 
     @property
     def expires(self) -> int:
-        """The expiry time in milliseconds since the Unix epoch. It equals that of the customer's request."""
+        """When the customer's request, and with it this message, expires, in milliseconds since the Unix epoch."""
 
 
 M = TypeVar("M", bound=MessageSignedByModule)
@@ -77,7 +77,7 @@ def verify_module_message(
     ed25519 = members.get(message.module)
     # A removed module, or a stolen recovery member, must not be able to sign.
     if ed25519 is None:
-        raise NotAMember(f"the sender of {codec.name} is not one of the active security modules")
+        raise NotAMember(f"received {codec.name} from a sender that is not an active security module")
     # The front end relays the message, and could otherwise forge or alter it.
     codec.verify(ed25519, encoded)
     # Limits the replay of a captured message to the time for which the customer's request is valid.

@@ -153,7 +153,7 @@ def build_request_metadata(request: KeyStoreRequest) -> RequestMetadata:
 
 
 def build_proxy_request(store: KeyStore, region: str, action: str, payload: XksRequest, now: int) -> ProxyRequest:
-    """Return the signed HTTP request; ``action`` is appended to the proxy's path, such as ``health``."""
+    """Build a signed HTTP request to an XKS proxy. ``action``, such as ``health``, is the end of the URL path."""
     host = store.endpoint.removeprefix(URL_SCHEME)
     path, body = f"{store.path}/{action}", msgspec.json.encode(payload)
     moment = datetime.fromtimestamp(now // 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
@@ -181,9 +181,9 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
 
 
 def extract_outer_ciphertext(request: XksEncryptRequest, response: XksEncryptResponse) -> KeyStoreEncryptionLayer:
-    """Return the external key store's ciphertext from an Encrypt response; it is the outer encryption layer.
+    """Return the ciphertext in an XKS proxy's Encrypt response, which is the outer layer of the double encryption.
 
-    Raises KeyStoreError if its integrity value or size is wrong.
+    Raises KeyStoreError if the ciphertext fails the integrity check or has the wrong size.
     """
     parts = (
         response.ciphertext_metadata,

@@ -36,7 +36,8 @@ NOT_NULL_CONSTRAINT: Final = "Member must not be null"
 def get_body_limit(operation: str) -> int:
     """Return the maximum size in bytes of an operation's request body; raises KeyError for an unknown operation.
 
-    The limit fits everything that the model allows in its usual encoding: base64 for blobs, few escapes in strings.
+    The limit is estimated from the largest request that the KMS service model allows, assuming base64 for blobs and two
+    bytes for each character of a string. It never exceeds MAX_REQUEST_BODY_BYTES.
     """
     return min(
         max(ALWAYS_ACCEPTED_BODY_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
@@ -130,7 +131,10 @@ def find_violations(kind: MemberType, value: object, json_path: str) -> Iterator
 def find_element_violations(
     kind: MemberType, values: Collection[object], whole: object, json_path: str, noun: str
 ) -> Iterator[str]:
-    """Yield one message that lists all element constraints, if any element violates one or is null."""
+    """Yield a single validation message if any value in a list or map is null or invalid.
+
+    For an invalid value, the message lists all constraints on the values, not only the violated ones.
+    """
     element_constraints = list(iter_constraints(kind))
     if None in values:
         yield _format_violation(kind, whole, json_path, f"{noun} must satisfy constraint: [{NOT_NULL_CONSTRAINT}]")

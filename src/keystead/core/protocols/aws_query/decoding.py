@@ -53,7 +53,7 @@ class QueryForm(msgspec.Struct, frozen=True):
     """A decoded request. ``repr`` omits the parameters, because some are secret."""
 
     service: str
-    """``STS_SIGNING_NAME`` or ``IAM_SIGNING_NAME``."""
+    """``STS_SERVICE_NAME`` or ``IAM_SERVICE_NAME``."""
     action: str
     parameters: Mapping[str, Value]
     """Nested by the dots in their names, but not yet converted to their types."""

@@ -62,8 +62,8 @@ class ModuleSideConnection:
     """Verifies the frames that arrive on a connection. Holds the frame keys while attached, never the session key.
 
     It performs no I/O. The caller sends the greeting and calls ``attach_session`` for the operator's first message. It
-    then calls ``open`` for each request frame and ``seal`` for each response, in the same order, and ``close`` when the
-    channel closes.
+    then calls ``open_request`` for each request frame and ``seal_response`` for each response, in the same order, and
+    ``close`` when the channel closes.
     """
 
     def __init__(self, greeting: Greeting) -> None:
@@ -76,7 +76,8 @@ class ModuleSideConnection:
     def attach_session(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
         """Attach a session to the connection.
 
-        Raises AlreadyAttached, WrongOperator if the session belongs to another operator, SessionExpired.
+        Raises AlreadyAttached if the connection has a session or is closed. Raises WrongOperator if the session belongs
+        to another operator, and SessionExpired if it has expired.
         """
         after = TRANSITIONS.get((self.state, ConnectionTransition.ATTACH))
         # A second attach would restart the sequence numbers, which would allow replays and repeat nonces.

@@ -71,7 +71,10 @@ class ConnectionIdentity(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def build_header(self, direction: Direction) -> bytes:
-        """Return the header without the sequence number."""
+        """Return the fixed start of the header of this connection's messages in one direction.
+
+        The caller appends each message's sequence number.
+        """
         return (
             bytes((FRAME_MESSAGE_TYPE, PROTOCOL_VERSION, direction)) + self.module + self.incarnation + self.connection
         )

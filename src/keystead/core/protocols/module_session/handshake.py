@@ -218,7 +218,7 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
 def create_accept_message(
     verified_hello: VerifiedHello, grant: GrantedSession, module: ModuleId, identity: IdentityKey
 ) -> bytes:
-    """Create the signed accept message that grants a session; raises FormatError for an invalid client key."""
+    """Create the module's signed response that grants a session; raises FormatError for an invalid client key."""
     info = _build_sealing_info(verified_hello.hello, grant.operator_key_token, grant.expires)
     payload = _VERSION_PREFIX + _ACCEPT_CODEC.encode(
         AcceptMessage(

@@ -42,7 +42,7 @@ A = TypeVar("A")
 
 
 class Identify(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Requests the module's public keys. Response: PublicIdentity."""
+    """Requests the module's public keys. Response: ModulePublicKeysResponse."""
 
 
 class SignGenesis(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -66,7 +66,7 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class PromiseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Requests the module's promise to install this domain token and no other. Response: InstallPromiseResponse."""
+    """Requests the module's promise to install this domain token and no other. Response: PromiseToInstallResponse."""
 
     token: bytes
     """The whole token, or its difference from the installed one (``core.domain.token_difference``)."""
@@ -75,7 +75,7 @@ class PromiseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class Ingest(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Installs a domain token that every required member has promised. Response: InstallationResponse."""
+    """Installs a domain token that every required member has promised. Response: DomainTokenInstalledResponse."""
 
     token: bytes
     """The whole token, or its difference from the installed one."""
@@ -102,7 +102,7 @@ class Attach(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class AdoptGenesis(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Installs the fully signed genesis as version 0 in a new module. Response: InstallationResponse."""
+    """Installs the fully signed genesis as version 0 in a new module. Response: DomainTokenInstalledResponse."""
 
     genesis: bytes
 
@@ -117,7 +117,7 @@ class MakeOffer(msgspec.Struct, frozen=True, array_like=True, tag=9):
 class ReleaseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """Requests the module's signed statement that it will not install a token that a quorum abandons.
 
-    Response: AbandonConfirmationResponse.
+    Response: ConsentToAbandonResponse.
     """
 
     approved: bytes
@@ -127,7 +127,7 @@ class ReleaseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=10):
 class AttestDestruction(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """Requests a removed module's statement that its sealing keys are destroyed.
 
-    The module destroys its last sealing key first. Response: SealingKeyDestructionResponse.
+    The module destroys its last sealing key first. Response: SealingKeysDestroyedResponse.
     """
 
 
@@ -146,7 +146,7 @@ class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
 class AttestDue(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Asks for signed statements of which keys are due for deletion or expiry by the module's clock.
 
-    Response: ExpiryStatementsResponse.
+    Response: KeysDueForDeletionResponse.
     """
 
     heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
@@ -190,7 +190,7 @@ class ReadDiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
 class ExportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """Requests, for another member, the random key that encrypts the domain keys in the installed token.
 
-    Response: ExportedTokenKeyResponse.
+    Response: KeyForDomainTokenResponse.
     """
 
     statement: bytes
@@ -200,17 +200,17 @@ class ExportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=20):
 class ImportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """Gives a new member the random key that decrypts the domain keys in the token that added it.
 
-    Response: InstallationResponse.
+    Response: DomainTokenInstalledResponse.
     """
 
     sealed: bytes
-    """The content of another member's ExportedTokenKeyResponse."""
+    """The content of another member's KeyForDomainTokenResponse."""
 
 
 class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """Requests the key changes that services caused on behalf of customers, after a sequence number.
 
-    Response: ForwardedKeyChangesResponse.
+    Response: QueuedKeyChangesResponse.
 
     Sent only to modules that can read format level 3.
     """
@@ -226,7 +226,7 @@ class FindPendingReplication(msgspec.Struct, frozen=True, array_like=True, tag=3
 
 
 class WriteReplication(msgspec.Struct, frozen=True, array_like=True, tag=31):
-    """Requests the replication messages of a multi-Region key. Response: WriteReplicationResponse."""
+    """Requests the replication messages of a multi-Region key. Response: ReplicationMessagesResponse."""
 
     record: KeyRecord
     """The key's record, with all tokens and attachments."""
@@ -241,21 +241,21 @@ class ApplyReplication(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class ReportBoundKeys(msgspec.Struct, frozen=True, array_like=True, tag=40):
-    """Queries the status of keys that are bound to keys in custom key stores. Response: KeyStoreKeyStatesResponse."""
+    """Queries the status of keys that are bound to keys in custom key stores. Response: KmsKeyStatusesResponse."""
 
     keys: Annotated[tuple[tuple[BackingKeyMapping, bytes], ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """Each binding with the key's sealed metadata record, which is empty if there is none."""
 
 
 class FindDamage(msgspec.Struct, frozen=True, array_like=True, tag=50):
-    """Queries which parts of a key's record do not decrypt. Response: FindDamageResponse."""
+    """Queries which parts of a key's record do not decrypt. Response: DamagedKeyPartsResponse."""
 
     record: KeyRecord
     """The key's record, without attachments."""
 
 
 class DiscardDamage(msgspec.Struct, frozen=True, array_like=True, tag=51):
-    """Removes the damaged parts of a key's record. Response: DiscardDamageResponse."""
+    """Removes the damaged parts of a key's record. Response: RepairedKeyRecordResponse."""
 
     approved: bytes
     """A change request that names the key and the parts to remove."""
@@ -266,7 +266,7 @@ class DiscardDamage(msgspec.Struct, frozen=True, array_like=True, tag=51):
 
 
 class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
-    """Notifies the module of the current format level. Response: FormatLevelResponse.
+    """Notifies the module of the current format level. Response: SupportedFormatLevelsResponse.
 
     Modules of version 0.1.0 reject it and close the connection.
     """
@@ -431,7 +431,7 @@ class ForwardedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, 
     changes: tuple[KeyTransaction, ...]
     last: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
     signature: bytes = b""
-    """The module's Ed25519 signature over ``encode_changes_for_signing``; empty if there are no changes.
+    """The module's Ed25519 signature over ``encode_key_changes_for_signing``; empty if there are no changes.
 
     The coordinator cannot decrypt the changes and stores them unchecked. Without the signature, an attacker between
     module and coordinator could substitute changes that destroy keys.

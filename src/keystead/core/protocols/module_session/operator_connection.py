@@ -100,8 +100,8 @@ class OperatorSideConnection:
     """Encodes calls and frames, and verifies incoming messages. Holds the frame keys while attached.
 
     It performs no I/O. The caller passes every incoming message to ``receive``, and sends the bytes that the other
-    methods return. It may use ``encode_call`` and ``attach_session`` after the GreetingEvent, and ``seal`` after the
-    AttachResponse.
+    methods return. It may use ``encode_call`` and ``attach_session`` after ModuleGreetingReceived, and ``seal_request``
+    after the AttachResponse.
     """
 
     def __init__(self) -> None:

@@ -112,11 +112,11 @@ def validate_domain_key_usage_request(content: Buffer) -> None:
     The request has no parameters, so there is nothing to return.
     """
     if len(strip_content_type_byte(DOMAIN_KEY_USAGE_FRAME_TYPE, content)) > 0:
-        raise FormatError("the request for domain key usage counters has unexpected trailing bytes")
+        raise FormatError("the request for usage counts has unexpected trailing bytes")
 
 
 def encode_domain_key_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
-    """Encode a module's domain key usage counters, as the content of a frame."""
+    """Encode the response that reports how often a security module has used each domain key."""
     return bytes((DOMAIN_KEY_USAGE_FRAME_TYPE,)) + _DOMAIN_KEY_USAGE_CODEC.encode(DomainKeyUsageResponse(usages))
 
 

@@ -100,7 +100,7 @@ class WorkItemResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     request: Bytes32
     """The SHA-256 of the request's body."""
     code: str
-    """An AWS error code, BATCH_UNFINISHED_CODE or one of RETRYABLE_ERROR_CODES; empty on success."""
+    """An AWS error code, PARTIAL_BATCH_STATUS_CODE or one of RETRYABLE_ERROR_CODES; empty on success."""
     message: str | None
     body: Body
     """The response as JSON; empty on errors."""
@@ -144,7 +144,7 @@ def strip_content_type_byte(kind: int, content: Buffer) -> memoryview:
 def pack_requests_into_frame(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf) -> RequestFrame:
     """Combine several KMS requests into one message for a security module.
 
-    Each request comes with the encrypted key that the module needs to check that the request was authenticated.
+    Each request is paired with an encrypted key, which lets the module verify that the request was authenticated.
     Requests are added until the message would exceed about ``max_bytes``. The first request is always included.
     """
     vouchers: dict[bytes, int] = {}
@@ -189,12 +189,12 @@ def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> i
     """
     done = int.from_bytes(key_store_responses[0], "big") if key_store_responses else 0
     if len(key_store_responses) > 1 or done >= items:
-        raise FormatError("the batch cannot be resumed, because its count of finished items is invalid")
+        raise FormatError("the resubmitted batch request has an invalid count of finished items")
     return done
 
 
 def encode_request_frame(work: RequestFrame) -> bytes:
-    """Encode a group of KMS requests as the content of a frame."""
+    """Encode a group of KMS requests as the plaintext of one message to a security module."""
     return _KMS_REQUEST_FRAME_PREFIX + _REQUEST_CODEC.encode(work)
 
 
@@ -242,11 +242,10 @@ def decode_response_frame(content: Buffer) -> ResponseFrame:
 
 
 def _find_or_add_key_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
-    """Return the index of a key record in ``records``, and append the record unless an equal one is there already.
+    """Return the position of a key record in ``records``, appending the record if it is not there yet.
 
-    ``indexes`` is a lookup table that avoids a linear search. Its keys consist of a record's encrypted metadata,
-    version numbers and attachment names. If two different records have the same table key, the table keeps the index of
-    the first.
+    ``indexes`` caches the positions, to avoid a linear search. It identifies a record only by its encrypted metadata,
+    version numbers and attachment names, so a match is confirmed by comparing the whole record.
     """
     if records and records[-1] is record:  # many requests in a row use the same key
         return len(records) - 1

@@ -151,9 +151,9 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
 def build_request_template(
     authorization: Authorization, path: bytes, query: bytes, indexes: Mapping[str, int]
 ) -> RequestTemplate:
-    """Precompute the parts of the string to sign that POST requests with the same signing parameters share.
+    """Precompute the constant parts of the SigV4 string to sign, for reuse across similar POST requests.
 
-    ``indexes`` has the position of every signed header, of which there are at least two.
+    ``indexes`` has the position of each signed header. At least two headers must be signed.
     """
     names = [_escape_percent(name.encode("ascii")) for name in authorization.signed_headers]
     target = b"\n".join((b"POST", _canonicalize_path(path), _canonicalize_query(query)))

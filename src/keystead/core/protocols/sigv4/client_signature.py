@@ -113,7 +113,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
 
 
 def _parse_signed_values(signature: ClientSignature) -> dict[str, bytes]:
-    """Return the signed headers; raises FormatError unless they can be parsed in exactly one way."""
+    """Return the values of the signed headers, by name; raises FormatError if any are missing or malformed."""
     try:
         names = parse_signed_headers(signature.names)
     except ServiceError:

@@ -362,7 +362,10 @@ class Signer:
         now: int,
         payload: str = UNSIGNED_PAYLOAD,
     ) -> dict[str, str]:
-        """Return the headers with an Authorization header that covers them all. Their names must be in lower case."""
+        """Sign a request, and return its headers with Authorization, the date and the payload hash added.
+
+        All headers are signed. Header names must be in lower case.
+        """
         timestamp = datetime.fromtimestamp(now // 1000, UTC).strftime(_TIMESTAMP_FORMAT)
         if timestamp[:8] != self._day:
             self._day = timestamp[:8]

@@ -118,7 +118,7 @@ def _apply_region_set(authorization: Authorization, region: str, regions: frozen
     if region not in regions:
         raise _build_invalid_signature_error(
             f"X-Amz-Region-Set must be exactly one region that this service serves, not '{region}'. "
-            "Set AWS_SIGV4A_SIGNING_REGION_SET to it."
+            "Set AWS_SIGV4A_SIGNING_REGION_SET to a supported region."
         )
     return replace(authorization, region=region)
 
@@ -161,10 +161,11 @@ class UnverifiedRequest(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache, now: int) -> UnverifiedRequest:
-    """Make every check that needs no secret, and return the request's claims.
+    """Parse a SigV4 request, and run all checks that do not need the secret key.
 
-    ``now`` is in milliseconds. Raises ServiceError: MissingAuthenticationTokenException, IncompleteSignatureException,
-    InvalidSignatureException (scope, time, an unsigned header that must be signed), UnrecognizedClientException.
+    ``now`` is in milliseconds. Raises ServiceError with the code InvalidSignatureException if the credential scope or
+    the time is wrong, or if a required header is not signed. The other codes are MissingAuthenticationTokenException,
+    IncompleteSignatureException and UnrecognizedClientException.
     """
     headers = index_header_names(request.names)
     values = headers.merge_repeated(request.values)
