@@ -80,7 +80,10 @@ SEGMENT_CODEC: Final[StrictCodec[Segment]] = StrictCodec(Segment, "a segment of 
 
 
 def derive_stream_id(stream_key: bytes) -> str:
-    """Derive from a continuous backup's key the name of the directory that holds its encrypted segments."""
+    """Derive a continuous backup's stream id from its encryption key.
+
+    The id is the name of the directory that holds the backup's segments.
+    """
     stream_id = bytearray(_STREAM_ID_BYTES)
     derive_key_material(stream_key, DomainSeparationLabel.BACKUP_STREAM_ID, b"", stream_id)
     return stream_id.hex()
@@ -101,7 +104,10 @@ def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes)
 
 
 def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
-    """Decrypt the backup segment with the sequence number ``number``; raises FormatError, SealError."""
+    """Decrypt a backup segment; raises FormatError, SealError.
+
+    ``number`` is the segment's expected sequence number.
+    """
     if (
         stored[: len(_SEGMENT_FORMAT_BYTE)] != _SEGMENT_FORMAT_BYTE
         or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES

@@ -66,7 +66,7 @@ def format_member_name(host: DatabaseHostAnnouncement) -> str:
 
 
 def format_member_url(host: DatabaseHostAnnouncement) -> str:
-    """Return the URL at which other etcd members reach a host's member."""
+    """Return the URL on which a host's etcd server listens for the other etcd servers."""
     return f"https://{host.address}:{ETCD_PORT}"
 
 
@@ -87,7 +87,8 @@ def accept_host_announcement(
             or introduction.signer == other.signer
         ):
             raise NotPermitted(
-                f"database host {name} has the same name, address or coordinator key as host {other.name}"
+                f"database host {name} conflicts with host {other.name}: "
+                "each needs its own name, address and signing key"
             )
     return VerifiedDatabaseHost(introduction, link.id)
 

@@ -114,7 +114,7 @@ def describe_domain_keys(state: DomainState) -> list[extension.KeyOfDomain]:
 
 
 def describe_domain_version(stored: StoredDomainVersion, state: DomainState) -> extension.VersionOfDomain:
-    """Describe the change in a domain version, and list the security modules that its installation waits for.
+    """Describe a version of the domain: what changed, and which security modules are delaying the change.
 
     ``state`` is the newest installed domain state.
     """

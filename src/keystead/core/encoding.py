@@ -49,7 +49,10 @@ class StrictCodec(Generic[T]):
         return self._write(value)
 
     def decode(self, encoded: Buffer) -> T:
-        """Decode a value; raises FormatError, which contains no data, unless the bytes are its canonical encoding."""
+        """Decode a value; raises FormatError unless the bytes are its canonical encoding.
+
+        The error message never quotes the input.
+        """
         try:
             value = self._decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -55,11 +55,13 @@ _NONCE_MAGIC_BYTES: Final = b"ksl"
 
 
 def build_nonce_advertising_formats(random_bytes: bytes) -> bytes:
-    """Build the nonce that a client sends to a security module, ending in the newest format level that it can read.
+    """Build the nonce that a client sends when it connects to a security module.
 
-    ``random_bytes`` must be CLIENT_NONCE_RANDOM_PART_BYTES long. The level is embedded in the nonce because older
-    modules then ignore it: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3 uses the same technique
-    (RFC 8446, section 4.1.3).
+    The nonce ends with the newest format level (version of the data formats) that the client can read. ``random_bytes``
+    must be RANDOM_BYTES_IN_CONNECTION_NONCE long.
+
+    Embedding the level keeps older modules working: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3
+    uses the same technique (RFC 8446, section 4.1.3).
     """
     return random_bytes + _NONCE_MAGIC_BYTES + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
 
@@ -87,16 +89,17 @@ class PermittedFormatLevel:
         self._level = max(level, self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
     def allows(self, level: int) -> bool:
-        """Whether data formats of this level may be written.
+        """Whether the module may write this version of the data formats (``level``).
 
-        Until a coordinator has reported the installation's format level, only the oldest level is allowed.
+        Only the oldest version is allowed until a coordinator has reported the current format level.
         """
         return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
     def require_at_least(self, level: int) -> None:
-        """Raise NeedsHigherLevel unless the module may already write data in the formats of ``level``.
+        """Check that the module may write this version of the data formats (``level``).
 
-        Raises NotReady if no coordinator has reported the installation's format level yet.
+        Raises NeedsHigherLevel if an upgrade must be finished first, and NotReady if no coordinator has reported the
+        current format level yet.
         """
         if self._level is None:
             raise NotReady("no coordinator has told this security module yet which data formats it may write")

@@ -46,8 +46,8 @@ class Disk(Protocol):
     def write(self, name: str, content: bytes) -> None:
         """Replace the content atomically and durably.
 
-        Raises FileUnchanged if the disk is full or broken. After any other OSError the process must exit, because it
-        cannot know which content a restart would find.
+        Raises FileUnchanged if the disk is full or broken. After any other OSError the process must exit, because the
+        disk may hold either the old or the new content.
         """
 
     def remove(self, name: str) -> None:
@@ -97,8 +97,8 @@ class AppendOnlyLog(Protocol):
     def start_file(self, number: int, content: bytes) -> None:
         """Create a new log file with this content, atomically and durably. Later appends go to the new file.
 
-        The previous file is finalized durably, and ends with its last successful ``append``. If the disk is full or
-        broken, the audit write error ``NotWrittenDown`` is raised.
+        The previous file is finalized durably, and ends with its last successful ``append``. Raises NotWrittenDown if
+        the disk is full or broken.
         """
 
     def resume_at_offset(self, number: int, end: int) -> None:
@@ -110,15 +110,12 @@ class AppendOnlyLog(Protocol):
     def append(self, content: bytes) -> None:
         """Append to the newest log file, and wait until the data is on disk.
 
-        If the disk is full or broken, the audit write error ``NotWrittenDown`` is raised. The file may then end in
-        partial data, so the caller must start a new file.
+        Raises NotWrittenDown if the disk is full or broken. The file may then end in partial data, so the caller must
+        start a new file.
         """
 
     def remove(self, number: int) -> None:
-        """Durably delete a log file other than the newest one.
-
-        If the disk is broken, the audit write error ``NotWrittenDown`` is raised.
-        """
+        """Durably delete a log file other than the newest one; raises NotWrittenDown if the disk is broken."""
 
     def get_disk_usage(self) -> LogDiskUsage:
         """Return the number of the oldest log file, and the used and free disk space."""

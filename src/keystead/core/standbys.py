@@ -73,7 +73,10 @@ class ReplicationLagTracker:
         self._servers = {name: server for name, server in self._servers.items() if name in names}
 
     def list_primaries(self, now: float) -> list[str]:
-        """Return the servers that report being primary, newest first: a former primary may not know it was replaced."""
+        """Return the servers that claim to be the primary, highest PostgreSQL timeline first.
+
+        There can be several, because a former primary may not know that it was replaced.
+        """
         timelines = {
             name: server.position.timeline
             for name, server in self._select_responsive(now).items()

@@ -48,8 +48,6 @@ AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyTy
     }
 )
 """Fields that are compared as a whole, with their names in the audit trail. Those names must never change."""
-_CREATED_LABEL: Final = "created"
-_DELETED_LABEL: Final = "deleted"
 _KEY_STATUS_CHANGES: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
 T = TypeVar("T", Identity, ManagedPolicy)
 _AuditedValue = IdentityStore | Identity | ManagedPolicy
@@ -89,14 +87,14 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {CHANGE_FIELD_NAME: _DELETED_LABEL}
+            yield old.arn, {CHANGE_FIELD_NAME: "deleted"}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn
 
 
 def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
-    changed = _CREATED_LABEL if before is None else _list_changed_fields(before, after)
+    changed = "created" if before is None else _list_changed_fields(before, after)
     details = {CHANGE_FIELD_NAME: changed} if changed else {}
     old_collections = _get_multivalued_fields(before)
     for name, items in _get_multivalued_fields(after).items():
@@ -132,8 +130,8 @@ def _describe_item_changes(before: Mapping[str, object], after: Mapping[str, obj
     """Yield a description of each item that was created, changed or deleted."""
     for name in {**before, **after}:
         if name not in after:
-            yield f"{name} {_DELETED_LABEL}"
+            yield f"{name} deleted"
         elif name not in before:
-            yield f"{name} {_CREATED_LABEL}"
+            yield f"{name} created"
         elif before[name] != after[name]:
             yield f"{name} {_KEY_STATUS_CHANGES.get(after[name], 'changed')}"

@@ -29,7 +29,7 @@ def index_entries(stored: IdentityStore) -> dict[str, Entry]:
 
 
 def split_entry(entry: Entry) -> Fields:
-    """Split an identity, managed policy or issuer into its separately merged fields."""
+    """Split an identity, managed policy or issuer into fields, the units in which changes are tracked and merged."""
     plain_fields = asdict(entry)
     collections: dict[str, Mapping[str, object]] = {}
     if isinstance(entry, ManagedPolicy):
@@ -52,7 +52,10 @@ def split_entry(entry: Entry) -> Fields:
 
 
 def build_entry_from_fields(template: Entry, fields: Fields) -> Entry:
-    """Return an entry of the same type as ``template`` with these fields; the inverse of ``split_entry``."""
+    """Rebuild an identity, managed policy or issuer from the result of ``split_entry_into_fields``.
+
+    ``template`` determines the type of the result.
+    """
 
     def collect(collection: str) -> dict[str, Any]:
         return {item: value for (name, item), value in fields.items() if name == collection and item}

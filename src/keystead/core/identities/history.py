@@ -51,7 +51,7 @@ class ChangedFields(msgspec.Struct, frozen=True):
 
 
 def add_version(history: History, writer: OperatorId, now: int, changed: Iterable[FieldPath]) -> History:
-    """Return the change history with a new version by ``writer`` appended."""
+    """Return a copy of the history with one more change, made by the service ``writer``."""
     earlier = [version.time for version in history.versions if version.writer == writer]
     time = max(now, max(earlier, default=dict(history.compacted).get(writer, 0)) + 1)
     return _compact([*history.versions, Version(writer, time, tuple(sorted(changed)))], dict(history.compacted))
@@ -65,7 +65,7 @@ def join_histories(first: History, second: History) -> History:
 
 
 def contains_all_versions(history: History, other: History) -> bool:
-    """Whether ``history`` has every version of ``other``."""
+    """Whether every change recorded in ``other`` is also recorded in ``history``."""
     return not _find_missing_versions(other, history) and not _target_lacks_pruned_version(other, history)
 
 
@@ -85,7 +85,7 @@ def _find_missing_versions(source: History, target: History) -> list[Version]:
 
 
 def _target_lacks_pruned_version(source: History, target: History) -> bool:
-    """Whether ``target`` lacks a version that ``source`` has pruned from its list to limit the size."""
+    """Whether the history ``target`` lacks a change that has already been pruned from the history ``source``."""
     listed, compacted = {(version.writer, version.time) for version in target.versions}, dict(target.compacted)
     return any((writer, time) not in listed and time > compacted.get(writer, -1) for writer, time in source.compacted)
 

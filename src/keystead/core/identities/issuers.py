@@ -54,6 +54,7 @@ _TENANT_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
 )
 """For public issuers that serve many organizations, the claims that identify one organization."""
 ISSUER_FIELD_COUNT_BEFORE_LEVEL_4: Final = 6
+"""Number of fields that an issuer has before format level 4."""
 DEFAULT_SUBJECT_CLAIM: Final = "sub"
 
 
@@ -107,7 +108,7 @@ def parse_strict_json(content: str | bytes) -> object:
         # JSON can escape a lone surrogate, which could then be neither stored, logged nor put into a response.
         json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError):
-        raise FormatError("not JSON in valid Unicode, or an object has duplicate member names") from None
+        raise FormatError("the JSON is malformed, has duplicate member names, or is not valid Unicode") from None
     return value
 
 
@@ -136,7 +137,9 @@ def parse_key_set(content: bytes, report_skipped: Callable[[str], object] = lamb
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise FormatError('not a JSON Web Key Set: it must have a "keys" array')
     if any(entry.get("kty") == "oct" or "d" in entry for entry in entries):
-        raise FormatError("the key set contains a secret key: anyone who has read it can forge tokens")
+        raise FormatError(
+            "the issuer's JWKS contains a secret key, so anyone who has read it can forge the issuer's tokens"
+        )
     if len(entries) > MAX_ISSUER_KEYS:
         raise FormatError(f"the key set has more than {MAX_ISSUER_KEYS} keys")
     keys: list[IssuerKey] = []
@@ -161,7 +164,7 @@ def _parse_key(members: dict[str, Any]) -> list[IssuerKey]:
             f"the id of a key must be a string of up to {_MAX_IDENTIFIER_CHARACTERS} printable characters"
         )
     if members.get("use", "sig") not in _SIGNATURE_KEY_USES:
-        raise FormatError("its use member says that it is not for signing tokens")
+        raise FormatError('the key is not for signing tokens, according to its "use" parameter')
     algorithms, public = load_json_web_key(members)
     return [IssuerKey(key_id, algorithm, public) for algorithm in algorithms]
 
@@ -218,7 +221,7 @@ def _check_membership_claim(claim: str, url: str) -> None:
     if tenant_claims and claim not in tenant_claims:
         raise UsageError(
             f"{url} also issues tokens to other organizations, which can put any value in the claim {claim}",
-            f"use --membership-claim {tenant_claims[0]}, and test {claim} as a further condition in trust policies",
+            f"use --membership-claim {tenant_claims[0]}, and add a condition on {claim} to your trust policies",
         )
     if fold_case(claim) in _CLAIMS_NOT_PROVING_ORGANIZATION:
         raise UsageError(

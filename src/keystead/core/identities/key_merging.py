@@ -56,7 +56,10 @@ def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
 
 
 def _merge_key_lists(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return the union of both key lists, newest first. A key that is retired in either list stays retired."""
+    """Return the union of two lists of encryption keys, newest first.
+
+    A key that is retired in either list stays retired.
+    """
     united: dict[tuple[int, bytes], SealingKey] = {}
     for key in (*first, *second):
         known = united.get((key.generation, key.secret), key)

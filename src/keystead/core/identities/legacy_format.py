@@ -15,14 +15,14 @@ _DEFAULTS_OF_NON_LEGACY_FIELDS: Final = astuple(Identity("", ""))[_LEGACY_FIELD_
 
 
 def encode_legacy_store(stored: IdentityStore) -> bytes:
-    """Encode the identity store in the format of earlier releases.
+    """Encode the identity store in the format of Keystead 0.1 and 0.2.
 
-    Raises NeedsHigherLevel if the store uses a feature that those releases would ignore. Only creation times are
-    dropped silently, because they do not affect permissions.
+    That format has no creation times. They do not affect permissions, so they are omitted. Raises NeedsHigherLevel if
+    anything else would be lost.
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(
-            "Earlier versions of Keystead would ignore this change to the identity store. "
+            "The identity store still has the format of Keystead 0.2, which cannot hold the requested change. "
             "Run keystead upgrade finish first, and then run keystead principal replace-keys."
         )
     return msgspec.msgpack.encode([_get_legacy_fields(identity) for identity in stored.identities])

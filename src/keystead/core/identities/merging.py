@@ -155,10 +155,10 @@ class _EntryMerger:
         return by_arn
 
     def select_surviving_identities(self, identities: list[Identity]) -> list[Identity]:
-        """Return the identities that survive the merge.
+        """Return the identities that survive the merge. Only one identity is kept for each name.
 
-        Only one identity is kept for each name. All identities of an account are dropped if the merge removed the root
-        user that held the account's service control policies, because they would otherwise be unrestricted.
+        An account's service control policies are stored with its root user. If the merge removes a root user that has
+        such policies, the account's other identities are dropped too, so that none is left unrestricted.
         """
         surviving = {identity.unique_id for identity in identities}
         unguarded_accounts = {
@@ -195,7 +195,7 @@ class _EntryMerger:
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
     def _find_branch_that_changed(self, entry_id: str, field: str, item: str) -> _MergeBranch | None:
-        """Return which of the two stores changed a field; None unless exactly one is known to have done so."""
+        """Return the copy of the identity store that changed a field; None unless exactly one is known to have."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
 
@@ -245,7 +245,10 @@ class _EntryMerger:
 
 
 def _intersect_managed_policies(first: ManagedPolicy, second: ManagedPolicy) -> ManagedPolicy:
-    """Return ``first`` with a single new version that allows only what both default versions allow."""
+    """Merge two managed policies into one that allows only what both allow.
+
+    Only their default versions are compared. The result is a copy of ``first`` with a single, new version.
+    """
     number = max(first.newest, second.newest) + 1
     created = max(version.created for version in (*first.versions, *second.versions))
     text = first.text if first.text == second.text else intersect_policies([first.text], [second.text]) or _NO_OP_POLICY

@@ -100,7 +100,7 @@ def _check_arn(arn: str) -> None:
     if partition != PARTITION and not _WILDCARD_PATTERN.search(partition):
         raise build_invalid_value_error(f"A resource must be in the partition {PARTITION}", arn)
     if not service or _WILDCARD_PATTERN.search(service):
-        raise build_invalid_value_error("A resource must be * or name its service without wildcards", arn)
+        raise build_invalid_value_error("The service in a resource ARN must not be empty or contain wildcards", arn)
     resource_type = name.partition("/")[0]
     if service == "iam" and resource_type not in _IAM_RESOURCE_TYPES and not _WILDCARD_PATTERN.search(resource_type):
         raise build_invalid_value_error("An IAM resource must have a type such as user/, role/ or policy/", arn)

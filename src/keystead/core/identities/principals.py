@@ -124,7 +124,10 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def total_policy_bytes(self) -> int:
-        """The size of the inline policies and the boundary. Resolve managed policies first to include them."""
+        """The combined size of the inline policies and the permissions boundary.
+
+        To include managed policies, read this property on the result of ``resolve_managed_policies``.
+        """
         return sum(len(policy.encode()) for policy in (*self.policies, self.boundary))
 
     @property
@@ -212,7 +215,7 @@ def remove_identity(identities: Identities, name: str) -> Identities:
     removed = find_identity(identities, name)
     if removed is identities[0]:
         raise ForbiddenError(
-            "the installation's own root user cannot be removed",
+            "the root user of the first account, which Keystead created during setup, cannot be removed",
             "revoke its access keys with keystead principal revoke",
         )
     remaining = tuple(identity for identity in identities if identity is not removed)
@@ -223,7 +226,7 @@ def remove_identity(identities: Identities, name: str) -> Identities:
     ):
         raise ForbiddenError(
             "this root user cannot be removed, because its policies still apply to other principals in the account",
-            "remove those principals first, or clear the policies: run keystead principal put without --policy",
+            "remove those principals first, or run keystead principal put without --policy to clear the policies",
         )
     return remaining
 

@@ -102,9 +102,10 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def max_seconds_under_role_chaining(self) -> int:
-        """The maximum session duration: one hour if a role session assumed this role, otherwise 12 hours.
+        """The duration limit: one hour if this session was obtained with another role's session, otherwise 12 hours.
 
-        Unlike ``max_duration_seconds``, this ignores how much of the role chain's lifetime is left.
+        Unlike ``max_duration_seconds``, this limit ignores the time that has passed since the first session in the
+        chain.
         """
         return (
             MAX_CHAINED_SESSION_SECONDS
@@ -149,11 +150,13 @@ def check_session(session: StsSession, identity: Identity) -> None:
 
 
 def is_usable(session: StsSession, identity: Identity, key_retired_at: int) -> bool:
-    """Whether a decrypted session may be used. It is validated again, as it was at its creation.
+    """Whether a session that was decrypted from a session token may be used.
 
-    Anyone with a copy of the key that encrypts session tokens could have forged the token. ``key_retired_at`` is when
-    that key was replaced, or 0. A token under a replaced key is rejected if it was issued after the replacement, or if
-    it is for a root user or an MFA session.
+    Anyone with a copy of the encryption key could have forged the token, so the checks made at the session's creation
+    are repeated.
+
+    ``key_retired_at`` is when that key was replaced, or 0. If the key was replaced, root sessions, MFA sessions and
+    sessions issued after the replacement are rejected.
     """
     if not _is_consistent(session):
         return False

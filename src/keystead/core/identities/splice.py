@@ -26,16 +26,19 @@ class TupleDiff(NamedTuple, Generic[Entry]):
     added: tuple[Entry, ...]
 
     def apply_to_tuple(self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
-        """Apply this diff to a tuple of values derived from the entries, one per entry; return the new tuple."""
+        """Apply this diff to ``values``, which has one value for each element of the old tuple.
+
+        Returns a new tuple, in which ``compute`` supplies the value for each added element.
+        """
         return values[: self.start] + tuple(map(compute, self.added)) + values[self.start + len(self.removed) :]
 
     def apply_to_dict(
         self, table: dict[Key, Value], list_items: Callable[[Entry], Iterable[tuple[Key, Value]]]
     ) -> dict[Key, Value]:
-        """Return a copy of ``table``, an index of the old tuple, updated to match the new tuple.
+        """Apply this diff to a dictionary that was built from the old tuple, and return the updated copy.
 
-        ``list_items`` returns the key-value pairs that one element of the tuple contributes to the index. No two
-        elements may contribute the same key.
+        ``list_items`` returns the dictionary items for one element of the tuple. No two elements may have the same
+        dictionary key.
         """
         updated = table.copy() if self.removed or self.added else table
         for entry in self.removed:
@@ -46,9 +49,10 @@ class TupleDiff(NamedTuple, Generic[Entry]):
         return updated
 
     def apply_to_counters(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
-        """Return a copy of per-key totals, minus the removed entries and plus the added ones.
+        """Return a copy of ``totals`` with the removed elements subtracted and the added elements counted.
 
-        Totals that become zero are dropped.
+        ``weigh`` returns the dictionary key that an element counts toward, and the amount. Totals that become zero are
+        dropped.
         """
         updated = totals.copy() if self.removed or self.added else totals
         for sign, entries in ((-1, self.removed), (1, self.added)):
@@ -72,7 +76,7 @@ def diff_tuples(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDif
 
 
 def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
-    """Return the index of the object ``entry`` in a tuple, comparing with ``is``; raises ValueError.
+    """Return the index of ``entry`` like ``tuple.index``, but compare with ``is``; raises ValueError.
 
     Avoids a Python loop for speed.
     """

@@ -112,8 +112,7 @@ def set_audit_trail_position(
 ) -> IdentityStore:
     """Return a copy of the identity store that records where an authentication service's audit trail ends.
 
-    ``operator`` is the service's id. ``end`` identifies the last event in its audit trail, and is None if there are no
-    events.
+    ``end`` identifies the last event in that trail, and is None if there are no events.
     """
     ends = {known.operator: known for known in stored.trail if known.operator != operator}
     if end is not None:
@@ -129,9 +128,9 @@ def replace_sealing_keys(
     *,
     revoke_sessions: bool,
 ) -> IdentityStore:
-    """Return the store with new keys for these purposes.
+    """Return the identity store with new versions of the encryption keys that ``purposes`` selects.
 
-    Sessions sealed under older keys stay valid until they expire, unless ``revoke_sessions`` is set.
+    Existing STS sessions stay valid until they expire, unless ``revoke_sessions`` is set.
     """
     chosen = frozenset(purposes)
     sessions, buckets, key_stores = stored.session_keys, stored.bucket_keys, stored.key_store_keys
@@ -167,7 +166,10 @@ def rotate_session_key(stored: IdentityStore, secret: bytes, now: int) -> Identi
 
 
 def prune_session_keys(stored: IdentityStore, now: int) -> IdentityStore:
-    """Record the creation time of the newest session key if it is missing, and drop expired session keys."""
+    """Drop the expired encryption keys for session tokens.
+
+    If the newest key has no creation time yet, it is set to ``now``.
+    """
     newest, *older = stored.session_keys
     keys = (newest if newest.created_at else replace(newest, created_at=now), *older)
     return replace(stored, session_keys=_drop_expired_keys(keys, now))
@@ -187,8 +189,8 @@ def update_trusted_services(
 ) -> TrustedAuthenticationServices:
     """Return the updated list of the authentication services that may know the identity store's encryption keys.
 
-    ``vouching`` has the ids of the authentication services in version ``version`` of the domain. ``before`` is the
-    previous list. It is returned unchanged if it comes from a newer domain version, or has the same services.
+    ``service_ids`` are the authentication services in ``domain_version``. The previous list is returned unchanged if it
+    comes from a newer domain version, or has the same services.
     """
     operators = tuple(sorted(vouching))
     return (
@@ -209,11 +211,10 @@ def has_lost_trusted_service(before: TrustedAuthenticationServices, after: Trust
 def update_bucket_key_usage(
     stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
 ) -> IdentityStore:
-    """Record each storage service's re-encryption progress, and drop the keys that none of them needs.
+    """Drop the old encryption keys for bucket records that no storage service still needs.
 
-    These keys encrypt the records that hold each bucket's owner, policy and settings. They are unrelated to S3 Bucket
-    Keys. ``reported`` has the oldest key version (generation) that each service still uses. Services in ``removed`` are
-    ignored.
+    A bucket record holds a bucket's owner, policy and settings. ``reported`` has the oldest key generation that each
+    service still uses, and is saved in the returned store. Services in ``removed`` are ignored.
 
     An old key is kept for at least ten minutes after its replacement, because another host may still use it. No key is
     dropped until a storage service has reported.

@@ -38,10 +38,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """The unique ids of all identities, and the ids of all active access keys."""
 
     def __repr__(self) -> str:
-        return f"StoreIndex({len(self.identities)} identities)"
+        return f"IdentityStoreIndex({len(self.identities)} identities)"
 
     def apply_change(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
-        """Return this index, which was built for the store ``before``, updated for the store ``after``."""
+        """Return an index of the identity store ``after``. The current index must have been built from ``before``."""
         index = self.update_tables(before, after)
         # Duplicate names, which only a faulty host can write, need a full rebuild: an incremental update of one entry
         # could remove the other from the index.

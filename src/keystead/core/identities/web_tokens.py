@@ -158,7 +158,8 @@ def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> No
     for path, _ in _flatten_claims(claims) if declared else ():
         if (expected := declared.get(fold_case(path), path)) != path:
             raise _build_rejected_claim_error(
-                f"The claim {path} differs from the membership claim {expected} only in letter case."
+                f"The token's claim {path} differs only in letter case from {expected}, which an operator has "
+                "configured as proof of membership in the organization."
             )
 
 

@@ -78,13 +78,12 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
 def compile_web_trust_policy(stored: str, provider: str, membership_claims: tuple[str, ...]) -> CompiledPolicy:
     """Compile the statements of a stored trust policy that apply to tokens from one identity provider.
 
-    All Deny statements apply. An Allow statement applies only if both of these hold:
+    All Deny statements apply. An Allow statement must name the provider, because the principal ``*`` covers only
+    callers with AWS credentials. Condition keys alone would be ambiguous: ``host:8443:sub`` could belong to the
+    provider ``host:8443`` or to ``host``.
 
-    - It names this provider. The principal ``*`` covers only callers with AWS credentials, and condition keys alone are
-      ambiguous: ``host:8443:sub`` could be the claim ``sub`` of the provider ``host:8443``, or the claim ``8443:sub``
-      of ``host``.
-    - It still passes validation. The statement may rely on a claim that the operator no longer accepts as evidence that
-      the caller belongs to the organization.
+    Allow statements are also validated again, and skipped if they are now too broad. That can happen when an operator
+    removes one of the provider's ``membership_claims``.
     """
     document = parse_policy(stored, PolicyKind.TRUST)
     issuer = Issuer(name=provider, url="", audiences=(), keys=(), membership_claims=membership_claims)

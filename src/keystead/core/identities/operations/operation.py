@@ -90,7 +90,7 @@ class IamRequestContext(msgspec.Struct, frozen=True, kw_only=True):
     def authenticated_caller(self) -> Caller:
         """The caller of a signed operation; raises TypeError for an unsigned one."""
         if self.caller is None:
-            raise TypeError("an unsigned operation has no authenticated caller")
+            raise TypeError("cannot get the authenticated caller, because the request is not signed")
         return self.caller
 
 

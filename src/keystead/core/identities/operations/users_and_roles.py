@@ -63,7 +63,7 @@ ROLE: Final = IdentityKind("Role", "AROA", 1_000)
 def define_iam_operation(
     name: str, run: Callable[[IamRequestContext, Any], IamResult], *, mutates: bool = False
 ) -> IdentityOperation:
-    """Return an IAM operation that takes the parameters which the service model defines for this name."""
+    """Define the IAM operation ``name``. Its request parameters come from AWS's service model."""
     shape = getattr(iam_shapes, f"{name}Request")
 
     def check_and_run(context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each operation
@@ -152,7 +152,10 @@ def authorize_and_find_identity(
 
 
 def authorize_and_find_user(action: str, context: IamRequestContext, request: Any) -> Identity:  # noqa: ANN401, one of several requests
-    """Return the user that a request names, by default the caller; raises as ``authorize_and_find_identity``."""
+    """Authorize an action on the request's ``UserName``, which defaults to the caller, and return that user.
+
+    Raises the same errors as ``authorize_and_find_identity``.
+    """
     if request.user_name is not None:
         return authorize_and_find_identity(USER, action, context, request)
     caller = context.authenticated_caller
@@ -183,7 +186,7 @@ def _find_by_name(context: IamRequestContext, kind: IdentityKind, name: str) -> 
 
 
 def _find_in_store(context: IamRequestContext, indexed: Identity | None) -> Identity | None:
-    """Look up an identity in the store itself, because the index's copy lacks the secret access keys."""
+    """Return the full record of an identity that was found in the lookup index, which omits secret access keys."""
     return (
         None if indexed is None else context.store.identities[find_position(context.index.stored.identities, indexed)]
     )
@@ -211,8 +214,8 @@ def build_resource_conditions(identity: Identity) -> dict[str, ConditionValue]:
 def authorize_and_build_identity(kind: IdentityKind, context: IamRequestContext, request: Any) -> Identity:  # noqa: ANN401, CreateUser or CreateRole
     """Return the new user or role that a CreateUser or CreateRole request describes.
 
-    Raises ServiceError AccessDenied, EntityAlreadyExists, LimitExceeded, InvalidInput, or NoSuchEntity if the
-    permissions boundary does not exist.
+    Raises ServiceError with the code AccessDenied, EntityAlreadyExists, LimitExceeded or InvalidInput. If the
+    permissions boundary does not exist, the code is NoSuchEntity.
     """
     account, name = context.authenticated_caller.account, kind.get_requested_name(request)
     arn, tags = (
