@@ -75,8 +75,8 @@ class IdentityAuditTrail:
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write the events durably to the audit trail, and sign them.
 
-        The audit write error ``NotWrittenDown`` is raised if the write fails, or if the events would use disk space
-        that is reserved for revoking access.
+        Raises NotWrittenDown if the write fails, or if the events would use disk space that is reserved for revoking
+        access.
         """
         with self._lock_and_catch_up() as trail:
             usage = self._log.get_disk_usage()
@@ -109,8 +109,7 @@ class IdentityAuditTrail:
     def read_current_position(self) -> AuditTrailPosition | None:
         """Return the position of the last event in the audit trail; None if there are no events.
 
-        This method locks the trail and prepares it for writing. If that fails, the audit write error ``NotWrittenDown``
-        is raised.
+        This method locks the trail and prepares it for writing. Raises NotWrittenDown if that fails.
         """
         with self._lock_and_catch_up() as trail:
             uses, digest = trail.record_count_and_last_digest
@@ -166,8 +165,7 @@ class AuditTrailViewForArchiver(MultiProcessAuditTrail):
     def rotate_file_if_started_before(self, moment: int) -> None:
         """Finish the current audit file if its first record was written before the time ``moment``.
 
-        Does nothing while a writer holds the lock. If the file cannot be written, the audit write error
-        ``NotWrittenDown`` is raised.
+        Does nothing while a writer has the audit trail locked. Raises NotWrittenDown if the file cannot be written.
         """
         with suppress(OperatorError), _lock_directory(self._lock(), patient=False):
             super().rotate_file_if_started_before(moment)
@@ -184,10 +182,7 @@ class AuditEventQueue:
         self._writing = asyncio.Lock()
 
     async def record(self, event: IdentityAuditEvent) -> None:
-        """Queue an audit event, and wait until it has been written durably.
-
-        If the write fails, the audit write error ``NotWrittenDown`` is raised.
-        """
+        """Queue an audit event, and wait until it is on disk; raises NotWrittenDown if the write fails."""
         self._waiting.append(event)
         async with self._writing:
             if not any(queued is event for queued in self._waiting):
@@ -238,10 +233,9 @@ class ChangeRecorder:
             )
 
     def record(self, before: IdentityStore, after: IdentityStore, sealed: bytes, generation: int) -> None:
-        """Write the audit event for a change to the identity store.
+        """Write the audit event for a change to the identity store; raises NotWrittenDown if the write fails.
 
-        The event includes the digest of ``sealed``, the new encrypted store. If the write fails, the audit write error
-        ``NotWrittenDown`` is raised.
+        The event includes the digest of ``sealed``, the new encrypted store.
         """
         concerned: dict[str, Mapping[str, str]] = {**describe_differences(before, after)}
         state = {"generation": str(generation), "sha256": sha256(sealed).hex()}
@@ -254,6 +248,6 @@ class ChangeRecorder:
     def record_failure(self, code: str) -> None:
         """Write an audit event which says that the change failed with this error code.
 
-        If the write fails, the audit write error ``NotWrittenDown`` is raised.
+        Raises NotWrittenDown if the write fails.
         """
         self._trail.record(replace(self._event, code=code))

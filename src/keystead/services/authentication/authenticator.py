@@ -97,7 +97,10 @@ class SignatureVerifier:
         self._credentials = credentials
 
     def find_credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
-        """Return the credential; raises ServiceError UnrecognizedClientException or ExpiredTokenException."""
+        """Look up the credential for an access key id and an optional session token.
+
+        Raises ServiceError with the code UnrecognizedClientException or ExpiredTokenException.
+        """
         credential = self._credentials.find(access_key_id, token)
         if credential is None or credential.valid_from > now + _MAX_CLOCK_SKEW_MS:
             raise build_unrecognized_client_error()
@@ -169,9 +172,8 @@ class Authenticator:
     ) -> AuthenticationSuccess | RequestDenial:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
-        ``audience`` is the id of the front end that sent the request. Security modules accept the proof only from that
-        front end. The ``vouchers`` argument maps each region to the key that the MAC is computed with. ``now`` is in
-        milliseconds.
+        ``audience`` is the id of the front end that sent the request. Security modules accept the MAC only from that
+        front end. ``mac_keys`` has the MAC key for each region. ``now`` is in milliseconds.
         """
         try:
             claim = parse_signed_request(request, self._templates, now)

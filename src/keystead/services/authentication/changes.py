@@ -29,14 +29,11 @@ def lock_for_change(
 ) -> Iterator[CredentialStore]:
     """Hold the identity store's lock during a ``with`` block, and yield the newest version of the store.
 
-    Each change made in the block is written in this order:
+    Each change made in the block is written first to the audit trail, then to the shared database, and last to this
+    host's disk. ``database`` is the database's URL, or empty to skip the database.
 
-    1. To the audit trail. Raises NotWrittenDown if that fails.
-    2. To the shared database, if ``database`` has its URL. If another host has changed the store in the meantime,
-       ConflictError is raised and nothing changes.
-    3. To this host's disk.
-
-    Also raises RepositoryError and Refusal. Must not run on an event loop.
+    Raises NotWrittenDown if the audit trail cannot be written. If another host has changed the store in the meantime,
+    raises ConflictError and changes nothing. Also raises RepositoryError and Refusal. Must not run on an event loop.
     """
     disk.lock(wait=True)
     try:
@@ -61,11 +58,13 @@ def lock_for_change(
 def lock_identity_store_for_rollback(
     disk: LockableDirectory, randomness: Randomness, database: str, recorder: ChangeRecorder
 ) -> Iterator[tuple[CredentialStore, int]]:
-    """Lock the identity store so that an older version can be restored, without synchronizing it first.
+    """Lock the identity store, so that the caller can restore an older version.
 
-    Yields the local store and the version number (generation) of the database's copy. If the ``with`` block writes a
-    store with a higher version number, that store replaces the database's copy, even if this host cannot decrypt the
-    copy. Raises RepositoryError. Must not run on an event loop.
+    Unlike ``lock_for_change``, this function does not synchronize with the database first. It yields the local store
+    and the version number (generation) of the database's copy. Writing a higher version in the ``with`` block replaces
+    the database's copy, even if this host cannot decrypt that copy.
+
+    Raises RepositoryError. Must not run on an event loop.
     """
     disk.lock(wait=True)
     try:
@@ -108,7 +107,10 @@ def _skip_writing_to_database(_sealed: bytes, _generation: int) -> None:
 
 
 async def _read_store_version_from_database(url: str, file: SealedFile) -> int:
-    """Return the identity store's version counter in the database, or 0 if it is implausibly close to its maximum."""
+    """Return the version number of the database's copy of the identity store.
+
+    Returns 0 for an implausibly high number, because continuing from there could exhaust the version numbers.
+    """
     async with open_database_context(url) as database:
         claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))
     return claimed if claimed < MAX_GENERATION // 2 else 0

@@ -118,7 +118,7 @@ class CredentialStore(CredentialReader):
 
     @property
     def index(self) -> StoreIndex:
-        """The lookup tables of the loaded version."""
+        """The lookup tables for the users, roles and policies that are currently in memory."""
         return self._snapshot.index
 
     @property
@@ -133,7 +133,10 @@ class CredentialStore(CredentialReader):
 
     @property
     def has_rotatable_keys(self) -> bool:
-        """Whether the store has the newer format, which contains its encryption keys and lists who has them."""
+        """Whether the identity store's encryption keys can be rotated.
+
+        The legacy format has only a single, fixed key.
+        """
         return self.file.uses_key_id_format(self._snapshot.sealed)
 
     def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
@@ -157,7 +160,10 @@ class CredentialStore(CredentialReader):
         self._store_file.finalize = finalize
 
     def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
-        """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
+        """Decrypt an identity store, and return its list of the services that may have its encryption keys.
+
+        Returns None for the legacy format, which has no such list.
+        """
         return self.decrypt_identity_store(sealed).holders if self.file.uses_key_id_format(sealed) else None
 
     @property
@@ -202,10 +208,10 @@ class CredentialStore(CredentialReader):
         self._load_if_changed()
 
     def save_all_except_identities(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
-        """Save a new version of the identity store that keeps the current identities.
+        """Save ``updated`` as the new identity store, but keep the current users and roles.
 
-        All other fields are taken from the argument ``keys``. If ``replace_all`` is set, all encryption keys are
-        replaced. Otherwise, the key for session tokens is rotated if it has reached its maximum age.
+        If ``replace_all`` is set, all encryption keys are replaced. Otherwise, the key for session tokens is rotated if
+        it has reached its maximum age.
         """
         stored = replace(keys, identities=self.identities)
         if replace_all:
@@ -227,7 +233,8 @@ class CredentialStore(CredentialReader):
     def restore_old_version(self, older: IdentityStore, after: int, now: int) -> None:
         """Durably restore the identities and policies of an older version of the identity store.
 
-        They are written as a new version, with new encryption keys and a version number above ``after``.
+        They are written as a new version with new encryption keys. Its version number is greater than
+        ``after_version``.
         """
         present = self.current
         ended = revoke_old_sessions_on_reactivation(present.ended, present.identities, older.identities, now)
@@ -268,7 +275,7 @@ class CredentialStore(CredentialReader):
         return tuple(sorted([entry.der for _, entry in self._snapshot.certificates.values() if now < entry.expires]))
 
     def get_certificate_expiry_by_user(self) -> dict[str, int]:
-        """Return when the first certificate of each KMIP client expires or has expired, by the user's ARN."""
+        """Map each KMIP client's user ARN to the earliest expiry time of its certificates, including expired ones."""
         users = [user for user, _ in self._snapshot.certificates.values()]
         return {user.arn: min(entry.expires for entry in user.certificates) for user in users}
 

@@ -30,7 +30,10 @@ class LocalIdentityStore(Protocol):
         """The contents of the identity store other than users and roles, such as its encryption keys."""
 
     def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
-        """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
+        """Decrypt an identity store, and return its list of the services that may have its encryption keys.
+
+        Returns None for the legacy format, which has no such list.
+        """
 
 
 class IdentityStorePeerHandler:
@@ -65,7 +68,7 @@ class IdentityStorePeerHandler:
         self._authenticate_peer(request.operator, DomainSeparationLabel.REGISTER_KEY_REQUEST, signed, request.signature)
         file = self._store.file
         if file.uses_key_id_format(file.ciphertext):
-            raise NotPermitted("the identity store has a format that version 0.2 cannot read")
+            raise NotPermitted("the requester runs Keystead 0.2, which cannot read the identity store's current format")
         key = file.key
         return authentication.IdentityStoreKeyResponse(
             encrypt_to_public_key(request.recipient, DomainSeparationLabel.REGISTER_KEY.value, key.view)
@@ -142,11 +145,12 @@ class IdentityStorePeerHandler:
     def _require_trusted_requester(self, requester: OperatorId, sealed: bytes) -> None:
         """Raise NotPermitted unless the identity store lists the requester among the services that may have its key.
 
-        A service can be missing from the list because it is new, or because another host already knows that it was
-        removed from the domain.
+        The list may not include a new service yet. It may also reflect a service's removal from the domain before this
+        host learns of that removal.
         """
         holders = self._store.read_trusted_services(sealed)
         if holders is not None and requester not in holders.operators:
             raise NotPermitted(
-                "the requester is not allowed to receive the identity store's key: if its host is new, retry shortly"
+                "the requester is not allowed to receive the identity store's key: "
+                "if the requester has just joined the domain, retry shortly"
             )

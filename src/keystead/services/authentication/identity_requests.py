@@ -264,9 +264,8 @@ class IdentityRequestHandler:
     async def _record_failed_request(self, event: IdentityAuditEvent, caller: Caller) -> None:
         """Write a denied or failed request to the audit trail.
 
-        A caller never learns that a request was denied unless the denial is in the audit trail. So if the write fails,
-        the audit write error ``NotWrittenDown`` is raised. If too many of the caller's requests have failed recently,
-        ServiceError is raised with the code Throttling.
+        Raises NotWrittenDown if the write fails, so that a caller never learns of a denial that is not in the audit
+        trail. Raises ServiceError with the code Throttling if too many of the caller's requests have failed recently.
         """
         # The quota is per unique id of the user or role, not per session, because callers can create any number of
         # session names.
@@ -396,10 +395,11 @@ async def _skip_key_refresh(_: str) -> bool:
 
 
 def _reject_query_string_and_target_header(request: IdentityRequest, form: decoding.QueryForm) -> None:
-    """Raise ServiceError if the request has a query string that it may not have, or an X-Amz-Target header.
+    """Raise ServiceError if the request has a query string or an X-Amz-Target header.
 
-    Query parameters next to a body would be ignored, although the client might rely on them to restrict the request.
-    With an X-Amz-Target header, the signed request could also pass as a KMS request.
+    Only AssumeRoleWithWebIdentity may use a query string, and only without a body. Otherwise the query parameters would
+    be ignored, although the client might rely on them to restrict the request. With an X-Amz-Target header, the signed
+    request could also pass as a KMS request.
     """
     signed = request.signed
     if signed.query and (request.body or form.action != ASSUME_ROLE_WITH_WEB_IDENTITY.name):
@@ -514,7 +514,10 @@ def _select_string_values(context: Mapping[str, ConditionValue]) -> dict[str, st
 def _build_session_event(
     event: IdentityAuditEvent, session: StsSession, events: Iterable[AuditDetails]
 ) -> IdentityAuditEvent:
-    """Return the audit event for a new session. For an unsigned request, the caller is the token's subject."""
+    """Return the audit event for a new STS session.
+
+    AssumeRoleWithWebIdentity requests are unsigned, so the web identity token's subject is recorded as the caller.
+    """
     claims = event.standing
     if not claims.principal:
         claims = replace(claims, principal=session.origin, account=session.arn.split(":")[4])

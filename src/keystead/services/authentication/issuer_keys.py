@@ -61,9 +61,10 @@ class IssuerKeyRefresher:
         self._waiting = 0
 
     def list_download_problems(self) -> Iterator[Sample]:
-        """Yield a metric sample for each issuer whose latest key download failed, and for the unusable keys found.
+        """Yield monitoring samples for the problems in each issuer's latest key download.
 
-        The samples go into the monitoring report.
+        A failed download gives one sample. A successful download gives one for each of the first few unusable keys, and
+        one that counts the rest.
         """
         for url in self._index_fetched_keys():
             yield from self._outcomes.get(url, ())

@@ -46,9 +46,10 @@ class PeerClients:
 async def obtain_identity_store(
     disk: Disk, peers: PeerClients, domain: DomainDirectory, report: Callable[..., object]
 ) -> None:
-    """On a new host, wait until a peer supplies the identity store and its key; ``report`` logs each failure.
+    """On a new host, wait until another host supplies the identity store and its key.
 
-    The first host has no peers, and returns at once to create both itself.
+    Returns immediately if no other hosts are configured, because the first host creates its own store and key.
+    ``report`` logs each failure.
     """
     while not has_identity_store(disk):
         clients = peers.get_clients_for_configured_peers()

@@ -33,9 +33,9 @@ class IdentityStoreReconciler:
         self._announce_merge = announce_merge
 
     def connect(self, database: Database, on_rollback: Callable[[], None] = lambda: None) -> EncryptedFileSynchronizer:
-        """Return an object that synchronizes the identity store with its row in the database.
+        """Return a synchronizer for the local identity store and the copy in the database.
 
-        ``on_rollback`` is called if that row lacks this host's changes.
+        ``on_rollback`` is called if the database's copy lacks this host's changes.
         """
         return EncryptedFileSynchronizer(
             database, IDENTITY_STORE_NAME, self._credentials.file, on_rollback, self._reconcile_with_database

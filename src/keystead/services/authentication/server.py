@@ -38,7 +38,7 @@ class SecurityModuleSessionProvider(Protocol):
 
     @property
     def current_session(self) -> Session | None:
-        """The current session, if any."""
+        """This service's session with the region's security modules; None if it has none at the moment."""
 
 
 class CachingMacKeyProvider:
@@ -52,7 +52,7 @@ class CachingMacKeyProvider:
         self._tokens = (b"",) * len(sessions)
 
     def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
-        """Map each region to the MAC key with which this service proves to the modules that a request is authentic.
+        """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
         """
@@ -91,7 +91,7 @@ class MacKeyProvider(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
     def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
-        """Map each region to the MAC key with which this service proves to the modules that a request is authentic.
+        """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
         """
@@ -222,7 +222,7 @@ class ClientConnection(ChannelHandler):
             handler.verdict_counts -= Counter(map(_get_metric_label_for_result, verdicts.verdicts))
             self._start_task(self._handle_delayed_batches(channel))
         elif len(self._delayed_batches) >= _MAX_PENDING_REQUESTS:
-            raise NotPermitted("too many pending batches")
+            raise NotPermitted("the client has sent too many batches of requests without waiting for the responses")
         self._delayed_batches.append(batch)
 
     async def _handle_delayed_batches(self, channel: Channel) -> None:

@@ -156,11 +156,11 @@ def is_key_metadata_current(
     storage_generations: Mapping[OperatorId, int],
     now: int,
 ) -> bool:
-    """Return True if the identity store's encryption keys need no maintenance.
+    """Return whether the identity store's encryption keys and their metadata can stay as they are.
 
-    That is the case if ``compute_key_metadata`` would change nothing, and the key for session tokens is not due for
-    rotation. The result is also True if this service has been removed from the domain, because no peer would accept new
-    keys from it.
+    Returns False if the key for session tokens is due for rotation, or if ``update_encryption_key_metadata`` would
+    change anything. Always returns True if this service has been removed from the domain, because no peer would accept
+    new keys from it.
     """
     if own_operator not in _list_authentication_services(state):
         return True
@@ -172,15 +172,13 @@ def is_key_metadata_current(
 def compute_key_metadata(
     keys: IdentityStore, state: DomainState, storage_generations: Mapping[OperatorId, int], now: int
 ) -> IdentityStore:
-    """Return a copy of the identity store in which the metadata about its encryption keys is up to date.
+    """Return a copy of the identity store with current metadata for its encryption keys, and without unneeded keys.
 
     The metadata consists of:
 
-    - the list of the authentication services that are allowed to know the keys;
-    - the oldest key version that each storage service still needs, as reported in ``storage_generations``;
+    - the authentication services that may have the keys;
+    - the oldest key generation that each storage service still needs, from ``storage_generations``;
     - the age of each key.
-
-    Keys that are no longer needed are dropped.
     """
     holders = store.update_trusted_services(state.version, _list_authentication_services(state), keys.holders)
     dated = store.prune_session_keys(replace(keys, holders=holders), now)

@@ -143,8 +143,8 @@ class StorageAuthorizer:
     ) -> S3AuthorizationSuccess | RequestDenial:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
-        With these proofs, the storage service ``audience``, and no other, can make the KMS requests that the S3 request
-        needs. The arguments are those of ``Authenticator.authenticate``.
+        The proofs let a storage service make the KMS requests that the S3 request needs. They are valid only for the
+        service whose id is ``audience``. The other arguments are as in ``Authenticator.authenticate``.
         """
         verdict: S3AuthorizationSuccess | RequestDenial
         try:
@@ -436,8 +436,8 @@ def _reject_public_bucket_policy(policy: str) -> None:
     if number is not None:
         raise ServiceError(
             "AccessDenied",
-            f"Statement {number} allows every principal, and public policies are blocked by the BlockPublicPolicy "
-            "block public access setting. Name the accounts in Principal, or in a condition on aws:PrincipalAccount.",
+            f"Statement {number} allows every principal, but the bucket's BlockPublicPolicy setting forbids public "
+            "policies. List the accounts in Principal, or in a condition on aws:PrincipalAccount.",
         )
 
 
@@ -448,10 +448,10 @@ def _evaluate_request_variants(
     identity: AttachedPolicies,
     budget: PolicyEvaluationBudget,
 ) -> PolicyDecision:
-    """Evaluate the policies for an S3 request and its variants. The request is allowed if any variant is allowed.
+    """Evaluate the policies for an S3 request. If it is denied, allow it if any of ``alternatives`` is allowed.
 
-    ``alternatives`` has the variants: the same request, with the headers that may have been used to create its
-    multipart upload.
+    The alternatives are for requests within a multipart upload. Each adds headers that the client may have sent when it
+    created the upload.
     """
     decision = evaluate_bucket_request(evaluation, policy, identity, budget)
     if isinstance(decision, Allow):
@@ -489,7 +489,7 @@ def _describe_denial(decision: Denial, evaluation: EvaluationRequest) -> str:
 
 
 def _build_condition_values(verified: _VerifiedRequest) -> Mapping[str, str]:
-    """Return the condition keys that derive from the credential and the connection."""
+    """Return the values of the policy condition keys that describe the caller's credentials and connection."""
     request, holder = verified.request, verified.credential.holder
     context = {**holder.context, "aws:securetransport": "true" if request.secure else "false"}
     if verified.credential.mfa_time is not None:
@@ -504,7 +504,8 @@ def _require_signed_body(request: StorageRequest, claims: s3.S3SignatureFields) 
     if claims.payload != sha256(request.body).hex():
         raise ServiceError(
             "XAmzContentSHA256Mismatch",
-            "The provided 'x-amz-content-sha256' header does not match: sign the body of this request.",
+            "The provided 'x-amz-content-sha256' header does not match the SHA-256 of the request body. "
+            "This operation requires a signed payload.",
         )
     return request.body
 

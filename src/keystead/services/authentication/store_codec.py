@@ -127,7 +127,7 @@ class _EntryCodec(Generic[EntryType]):
 
 
 def is_valid_identity(identity: Identity) -> bool:
-    """Whether an identity is well formed enough that reading its properties raises no exception."""
+    """Whether an identity has a well-formed root, user or role ARN, and no more policy names than policies."""
     has_arn = len(identity.arn.split(":", _ARN_PART_COUNT - 1)) == _ARN_PART_COUNT
     return has_arn and identity.kind in _IDENTITY_KINDS and len(identity.policy_names) <= len(identity.policies)
 

@@ -99,9 +99,10 @@ class IdentityStoreFile:
     ) -> None:
         """Replace the encryption keys that ``purposes`` selects, and write the identity store durably.
 
-        The directory must be locked. If the file still has the legacy format, all keys are replaced. If the key that
-        encrypts the whole file is among those replaced, the file's new version number (generation) is greater than the
-        argument ``after``.
+        The directory must be locked. If the file still has the legacy format, all keys are replaced.
+
+        Pass ``after_version`` to get a higher version number than another copy of the store has. This works only if the
+        file's own key is replaced.
         """
         chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.ciphertext) else SealingKeyPurpose)
         stored = self.finalize(stored)

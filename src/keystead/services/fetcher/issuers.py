@@ -67,7 +67,9 @@ class IssuerClient:
             parts = urlsplit(url)
             host = normalize_host(parts.netloc)
             if parts.scheme != "https":
-                raise PeerUnavailable(f"{url} does not use HTTPS: register the issuer with --keys")
+                raise PeerUnavailable(
+                    f"{url} does not use HTTPS, so keys cannot be downloaded: supply them with --keys"
+                )
             if host not in self._hosts:
                 raise PeerUnavailable(
                     f"the fetcher may not contact {host}: add it with --issuer-host, or to hosts in fetcher.toml"

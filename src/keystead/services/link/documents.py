@@ -242,7 +242,7 @@ class DomainSyncConnection(ChannelHandler):
             self._channel.close()
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Start the exchange by announcing the newest version."""
+        """Send the other host the newest domain version number that this host has, which starts the synchronization."""
         self._channel = channel
         self._documents.add_connection(self)
 

@@ -77,7 +77,7 @@ class TunnelEndpoint(asyncio.Protocol):
             self.transport.write(data)
 
     def close(self) -> None:
-        """Close once all data is sent, or after LINGER_SECONDS."""
+        """Close once all data is sent, or after FLUSH_ON_CLOSE_TIMEOUT_SECONDS."""
         if self.transport is not None:
             self._linger_timer = asyncio.get_running_loop().call_later(LINGER_SECONDS, self.abort)
             self.transport.close()

@@ -40,9 +40,10 @@ class KnownHosts:
         self._configured = hosts
 
     def merge_announcement(self, sender: str, announcement: HostList) -> None:
-        """Merge the addresses that another host announces.
+        """Merge the addresses that another host has sent.
 
-        The sender's own address replaces the known one. Addresses of other hosts are added only if those are unknown.
+        The sender's own address replaces the stored one. Any other host's address is added only if this host has no
+        address for it yet.
         """
         if announcement.own is not None:
             self._known[sender] = announcement.own
@@ -71,7 +72,7 @@ class KnownHosts:
         return listed
 
     def build_announcement(self) -> HostList:
-        """Return the addresses to announce to other hosts, beginning with the hosts that the domain lists."""
+        """Return the host addresses to send to other hosts. Addresses of the domain's own hosts come first."""
         known = sorted(self._known.items(), key=lambda entry: (entry[0] not in self._listed, entry[0]))
         announceable = [(name, address) for name, address in known if _is_announceable(address)]
         own = self.own if self.own is not None and _is_announceable(self.own) else None

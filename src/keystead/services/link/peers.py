@@ -150,7 +150,10 @@ class PeerRegistry:
         self._services: dict[tuple[PeerAddress, str], RemoteService] = {}
 
     def get_connection_states(self) -> dict[str, bool]:
-        """Return, for each host name, whether a connection that synchronizes domain documents with it is open."""
+        """Return whether each of the other hosts is connected, by host name.
+
+        Only the connection that synchronizes domain documents counts.
+        """
         return {peer.name: peer.is_connected for peer, _ in self._exchanges.values()}
 
     async def set_peers(self, wanted: Mapping[PeerAddress, Collection[str]], tasks: asyncio.TaskGroup) -> None:

@@ -20,11 +20,15 @@ class ReadinessTracker:
         self._ready: set[FrontEndReadinessHandler] = set()
 
     def accept(self) -> ChannelHandler:
-        """Return a handler for the connection on which a front end reports that it is ready."""
+        """Return the handler for a new connection from a front end. An open connection signals readiness."""
         return FrontEndReadinessHandler(self._ready)
 
     async def build_report(self) -> MonitoringReport:
-        """Return the report for other hosts: time, readiness, and the earliest certificate expiry."""
+        """Build this host's status report for other hosts.
+
+        The report has the current time, whether any front end is ready, and the earliest expiry of the ready front
+        ends' TLS certificates.
+        """
         problem = "" if self._ready else "no front end can serve requests"
         samples = [metrics.HOST_TIME_METRIC.sample(self._clock.now() / 1000)]
         if expiries := [

@@ -68,7 +68,10 @@ class LinkServer:
             return None
 
     def serve(self, end: "IncomingConnectionProtocol", host: str, encoded: bytes) -> None:
-        """Forward a connection or serve it here, as its first message requests; close it if that is not possible."""
+        """Forward a connection to a local service or handle it in this process, depending on its first message.
+
+        Closes the connection if the message is invalid or cannot be served.
+        """
         try:
             opening = links.OPENING_MESSAGE_CODEC.decode(encoded)
         except Refusal as refusal:
