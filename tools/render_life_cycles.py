@@ -21,8 +21,8 @@ _INTRODUCTION: Final = """\
 # Life cycles
 
 This page shows the states and transitions of the main objects. Any other transition is rejected. The diagrams are
-generated from the tables that the code uses. For the order in which a domain's procedures take their steps, and the
-reasons for it, see [the life cycle of a domain](../explanation/domain-cycle.md).
+generated from the tables that the code uses. For the steps of each change to a domain, and the reasons for their
+order, see [the life cycle of a domain](../explanation/domain-cycle.md).
 """
 _INSTALLATION_SECTION: Final = """\
 ## Installation of a domain token
@@ -44,8 +44,8 @@ _SEALING_KEY_SECTION: Final = """\
 ## Sealing key of a member
 
 A sealing key is the key pair with which a member decrypts domain keys. The domain state permanently records every
-sealing key for which a domain key was ever encrypted. If a member leaves right after renewing its sealing key, nothing
-proves that it destroyed the previous key, so that key becomes `OUTSTANDING` again.
+such key pair that could ever decrypt a domain key. If a member leaves the domain right after replacing its key pair,
+nothing proves that it destroyed the old one. The old key pair is then `OUTSTANDING` (not known to be destroyed) again.
 """
 
 _KEY_STORE_SECTION: Final = """\

@@ -121,8 +121,8 @@ policy allows it. A [batch](../how-to/own-operations.md#encrypt-many-values-at-o
 corresponding single operation, and [re-keying](../../spec/rekeying.md#permissions) needs several permissions.
 
 Only the KMIP service can call the operations on [KMIP objects](../../spec/kmip-objects.md). However, ordinary clients
-can also call CreateKmipObjects, with a request that is signed with an access key. The permission
-`keystead:CreateKmipObjects` is needed only by those clients, not by KMIP clients.
+can also call CreateKmipObjects, with a request that is signed with an access key. Such a request needs the permission
+`keystead:CreateKmipObjects`. Requests that arrive over KMIP do not.
 
 For the operations that each key state allows, see the [table of key states](key-states.md). A request whose body
 exceeds the limit is rejected before the body is read.
@@ -176,8 +176,8 @@ configuration of the authentication service.
   account's quotas. `keystead principal` has no quotas.
 - Every {identity_quotas.RESPONSE_BYTES_PER_EXTRA_REQUEST:,} bytes of a response count as one additional request.
   A page of users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
-- Each IAM change rewrites the whole identity store. A change also counts as one additional request for every
-  {identity_quotas.REWRITTEN_BYTES_PER_EXTRA_REQUEST // 1024} KiB of the store, which holds the identities
+- Each IAM change rewrites the whole identity store, so it counts as one additional request for every
+  {identity_quotas.REWRITTEN_BYTES_PER_EXTRA_REQUEST // 1024} KiB of that store. The store holds the identities
   of all accounts.
   By default, a store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change
   per second.
@@ -199,9 +199,9 @@ Generated from `keystead.core.identities.operations.table` and AWS's service mod
 The [identity service](../how-to/identity-service.md) serves these operations. Front ends serve only GetCallerIdentity.
 Even the supported operations [differ from AWS](../how-to/aws-iam.md#differences-from-aws) in some details.
 
-- Operations that are *always empty* concern features that Keystead lacks. They return an empty list or `NoSuchEntity`,
-  because tools such as Terraform call them before they delete a user or role.
-- Operations that are *not supported* fail with `InvalidAction`, and so does any newer operation that is not listed.
+- *Stubs* are operations for features that Keystead lacks. They always return an empty list or `NoSuchEntity`. They
+  exist because tools such as Terraform call them before deleting a user or role.
+- Operations that are *not supported* fail with `InvalidAction`, as do newer operations that are not listed here.
 """
 RESOURCES_INTRODUCTION: Final = """# Resource quotas
 
@@ -211,10 +211,10 @@ These quotas apply to each account in each region, or to each key. A request tha
 `LimitExceededException`, or with `TagException` for tags. The quotas match those of AWS, except that AWS allows
 50,000 grants per key.
 
-A key counts against the quota in every state, until it is shredded or reaches its deletion date. To change the key
-quota, use `keystead up --most-keys 200000`, or `most_keys = 200000` in the [configuration](configuration.md) of a front
-end. An account that is already over the quota keeps its keys, but cannot create more. The other quotas are built into
-the security modules.
+A key counts against the quota in every state, until it is shredded or reaches its deletion date. To change the maximum
+number of keys, use `keystead up --most-keys 200000`, or `most_keys = 200000` in the [configuration](configuration.md)
+of a front end. An account that is already over the quota keeps its keys, but cannot create more. The other quotas are
+built into the security modules.
 
 """
 STATES_INTRODUCTION: Final = """# Key states
@@ -264,7 +264,7 @@ def _render_identity_operations(service: str) -> str:
     stubs = {operation.name for operation in unsupported_features.OPERATIONS if operation.service == service}
     supported = {name for operation_service, name in IDENTITY_OPERATIONS if operation_service == service} - stubs
     missing = set(Loader().load_service_model(service, "service-2")["operations"]) - supported - stubs
-    groups = {"Supported": supported, "Always empty": stubs, "Not supported": missing}
+    groups = {"Supported": supported, "Stubs": stubs, "Not supported": missing}
     paragraphs = [fill(f"**{title}:** {', '.join(sorted(names))}.", 120) for title, names in groups.items() if names]
     return f"\n## AWS {service.upper()}\n\n" + "\n\n".join(paragraphs) + "\n"
 

@@ -63,7 +63,7 @@ The Amazon S3 operations that the storage service supports. See [Store objects](
 | --- | --- | --- |
 """  # noqa: E501 - a line of a page
 _S3_OPERATIONS_NOTES: Final = """
-Permissions ending in `Version` apply if a request names a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
+Where the table lists a second permission, such as `s3:GetObjectVersion`, that one applies to requests that specify a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
 A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs permission to decrypt with the source's KMS key.
 CreateBucket also needs s3:PutBucketTagging if it sets tags, and s3:PutBucketOwnershipControls if it sets object
 ownership. Copying an object with its tags also needs s3:GetObjectTagging on the source and s3:PutObjectTagging on the
@@ -134,7 +134,7 @@ _RELOADED_FILES: Final = """
 ## Files that are read again
 
 Changes to these files take effect without a restart, within the given time. If a file is invalid or unreadable, the
-service logs a `..._not_followed` event and continues with the previous content.
+service continues with the previous content, and logs the failed reload as an event whose name ends in `_not_followed`.
 
 | File | Read by | Within | What changes |
 | --- | --- | --- | --- |
