@@ -16,7 +16,7 @@ from playwright.sync_api import Page
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
-from keystead.core.audit.event_counts import Counted
+from keystead.core.audit.event_counts import CounterKey
 from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS
 from keystead.persistence.event_counters import update_counters
 from tests.acceptance.browser import run_chromium, run_console, wait_until_idle
@@ -70,7 +70,7 @@ def _fill_index(service: Service, key_arns: Sequence[str]) -> list[Figure]:
         for module in modules:
             requests = generate_requests(dice, key_arns, (_EVENT_COUNT - _INDEXED_EVENT_COUNT) // len(modules))
             changes = Counter(
-                Counted(
+                CounterKey(
                     moment // TIME_SLOT_DURATION_MS, arn, role, operation, has_error, format_session_name(role, session)
                 )
                 for moment, key_arn, role, session, operation, has_error in requests

@@ -136,7 +136,7 @@ def _measure_session_costs() -> list[Figure]:
     frames = [sender.seal(bytes(1024)) for _ in range(FRAME_COUNT)]
     ready = time.process_time()
     for frame in frames:
-        connection.open(frame, module.operators, domain.clock.now())
+        connection.open_request(frame, module.operators, domain.clock.now())
     validated = time.process_time()
     return [
         Figure(name="negotiate a session, both ends", value=(negotiated - begun) / NEGOTIATION_COUNT * 1e6, unit="us"),

@@ -23,7 +23,7 @@ from benchmarks.report import Figure, Options
 from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
 from keystead.admin.iam.principals import lock_identity_store
-from keystead.core.identities.operations.users_and_roles import USER
+from keystead.core.identities.operations.users_and_roles import USER_KIND
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.request_quotas import DEFAULT_RATES, IAM_CHANGES_QUOTA
 from tests.acceptance.service import Service
@@ -78,14 +78,14 @@ def _fill_account(service: Service) -> None:
     """Give the account one user less than it may have, each with an access key and a policy."""
     with lock_identity_store(service.data, "put") as credentials:
         account, users = credentials.identities[0].account, []
-        for number in range(USER.max_per_account - 1):
+        for number in range(USER_KIND.max_per_account - 1):
             resources = [
                 f"arn:aws:s3:::reports-of-team-{number:04}/quarter-{part:02}/*" for part in range(RESOURCES_PER_POLICY)
             ]
             policy = msgspec.json.encode({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": resources}})
             key = credentials.generate_access_key("AKIA")
             arn, keys = f"arn:aws:iam::{account}:user/user-{number}", (LongTermKey(key.id, key.secret),)
-            users.append(Identity(arn, credentials.generate_id(USER.id_prefix), (policy.decode(),), keys=keys))
+            users.append(Identity(arn, credentials.generate_id(USER_KIND.id_prefix), (policy.decode(),), keys=keys))
         credentials.replace_identities((*credentials.identities, *users))
 
 

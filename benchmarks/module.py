@@ -49,7 +49,7 @@ def build_frames(front_end: FrontEnd, action: str, size: int, count: int) -> lis
             for key in chosen
         ]
         work = pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
-        sealed.append(front_end.peer.connection.seal(encode_request_frame(work)))
+        sealed.append(front_end.peer.connection.seal_request(encode_request_frame(work)))
     return sealed
 
 

@@ -57,7 +57,7 @@ def time_module_signing(spec: str, algorithm: str) -> float:
     voucher = front_end.voucher.operator_key_token
     frames = iter(
         [
-            front_end.peer.connection.seal(
+            front_end.peer.connection.seal_request(
                 encode_request_frame(
                     pack_requests_into_frame(
                         [

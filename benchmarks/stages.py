@@ -28,7 +28,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.identifiers import DomainId
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.authenticator import Authenticator
@@ -133,12 +133,12 @@ class Installation:
         module = domain.hosts[0].module
         vars(module.vault)["_randomness"] = randomness  # the seeded source is slow
         credentials = CredentialStore(MemoryDisk(SeededRandomness(0, "disk")), randomness)
-        self.access_key = credentials.create_root(ACCOUNT)
+        self.access_key = credentials.create_root_user(ACCOUNT)
         authenticator = Authenticator(credentials, frozenset((REGION,)), randomness)
         storage = StorageAuthorizer(
             credentials,
             authenticator.signature_verifier,
-            lambda: credentials.contents_without_identities.bucket_keys,
+            lambda: credentials.keys_and_settings.bucket_keys,
             [REGION],
             randomness,
         )
@@ -160,7 +160,7 @@ class Installation:
         self._pool = ModulePool(self.processes["module"], ("",), identity, known, domain.clock, randomness)
         self._repository = MemoryKeyRepository()
         cache = RecordsCache(self._repository, domain.clock, CacheVersionTable(randomness))
-        records = RecordLocator(self._repository, cache)
+        records = KeyRecordLoader(self._repository, cache)
         modules = KeyStoreRelay(self._pool, KeyStoreClient(self.processes["module"], ""))
         admission = AdmissionController(domain.clock, dict.fromkeys(REQUEST_QUOTAS, inf))
         application = KmsApplication(

@@ -120,7 +120,10 @@ _SIGNER_MISTAKES = {
         "services/authentication/authenticator.py", "if credential.public:  #", "if False:  #", _ASYMMETRIC_KEY_TESTS
     ),
     "customers make data keys for objects": Mistake(
-        "services/security_module/requests/stages.py", "if claims.is_made_via_service:", "if True:", _DATA_KEY_TESTS
+        "services/security_module/requests/stages.py",
+        "if claims.is_request_on_callers_behalf:",
+        "if True:",
+        _DATA_KEY_TESTS,
     ),
 }
 
@@ -279,8 +282,8 @@ _EVENT_MISTAKES = {
     ),
     "a reader counts with any permit": Mistake(
         "services/event_reader/server.py",
-        "verify_module_message(AUTHORIZED_QUERY_CODEC, permit, members, now)",
-        "AUTHORIZED_QUERY_CODEC.decode(permit)",
+        "verify_module_message(SIGNED_COUNT_QUERY_CODEC, permit, members, now)",
+        "SIGNED_COUNT_QUERY_CODEC.decode(permit)",
         _EVENT_COUNT_TESTS,
     ),
     "a reader may leave events out": make_disabled_condition(

@@ -29,7 +29,7 @@ def build_fixture() -> dict[str, object]:
     first = parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ada)
     successor = parties.verify_successor(first)
     promises = {
-        name: promise.PROMISE_TO_INSTALL_CODEC.encode(
+        name: promise.PROMISE_CODEC.encode(
             promise.sign_promise_to_install_domain_token(
                 parties.state.domain,
                 origin,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.wrapping import generate_suspension_key, validate_suspension_public_key
+from keystead.primitives.wrapping import generate_suspension_key, validate_owner_public_key
 from tests.simulators.fixed_rsa_keys import load_fixed_private_key, load_fixed_public_key
 
 FIXTURE: Final = Path(__file__).parent / "lock_fixture.json"
@@ -21,7 +21,7 @@ def build_fixture() -> dict[str, str]:
     with lock_key:
         return {
             "private_key": load_fixed_private_key("alice").hex(),
-            "holder": validate_suspension_public_key(public).hex(),
+            "holder": validate_owner_public_key(public).hex(),
             "lock": lock.hex(),
             "lock_key": lock_key.view.hex(),
             "other": load_fixed_private_key("bob").hex(),

@@ -174,10 +174,10 @@ configuration of the authentication service.
 
 - An account's root user has its own quotas, so it can still revoke the access of a user or role that has exhausted the
   account's quotas. `keystead principal` has no quotas.
-- Every {identity_quotas.RESPONSE_BYTES_PER_EXTRA_REQUEST:,} bytes of a response count as one additional request.
+- Every {identity_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT:,} bytes of a response count as one additional request.
   A page of users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
 - Each IAM change rewrites the whole identity store, so it counts as one additional request for every
-  {identity_quotas.REWRITTEN_BYTES_PER_EXTRA_REQUEST // 1024} KiB of that store. The store holds the identities
+  {identity_quotas.IDENTITY_STORE_BYTES_PER_QUOTA_UNIT // 1024} KiB of that store. The store holds the identities
   of all accounts.
   By default, a store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change
   per second.

@@ -595,12 +595,12 @@ class NotFoundError(OperatorError):
     """The named resource does not exist, or cannot be read."""
 
 
-def _index_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
+def _map_error_numbers_to_classes(root: type[Refusal]) -> dict[int, type[Refusal]]:
     found = {root.number: root}
     for child in root.__subclasses__():
-        found |= _index_by_number(child)
+        found |= _map_error_numbers_to_classes(child)
     return found
 
 
-REFUSAL_CLASSES_BY_WIRE_CODE: dict[int, type[Refusal]] = _index_by_number(Refusal)
+REFUSAL_CLASSES_BY_WIRE_CODE: dict[int, type[Refusal]] = _map_error_numbers_to_classes(Refusal)
 """Each Refusal class by the number that identifies it on the wire."""

@@ -12,7 +12,7 @@ from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.key_requests.admission import AdmittedRequest
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.stages.principals import resolve_named_principals
 from keystead.services.frontend.stages.receive import receive_request
@@ -37,7 +37,7 @@ class CompromisedFrontEnd:
         self.at = at
         self.operator = founder.to_operator().id
         self.pool = at.make_module_pool(operator, process, at.open_domain_directory(), clock, randomness)
-        self._records = RecordLocator(at.keys, RecordsCache(at.keys, clock, CacheVersionTable(randomness)))
+        self._records = KeyRecordLoader(at.keys, RecordsCache(at.keys, clock, CacheVersionTable(randomness)))
         network = at.network.make_node(process)
         self._authentication = AuthenticationClient(network, AUTHENTICATION, self.operator, founder.key)
         process.start(self.pool.run())

@@ -138,9 +138,9 @@ def _generate_records(dice: random.Random, key_arns: Sequence[str], events: int)
         code = "AccessDeniedException" if request.has_error else ""
         use = blocks.AuditRecord(dice.randbytes(16), 0, (0,), ({"order": str(number)},), code)
         encoded = blocks.ACCOUNT_RECORDS_CODEC.encode(
-            blocks.AccountRecords(request.time, account, end, (claims,), (request.key_arn,), (use,))
+            blocks.AuditRecordsForAccount(request.time, account, end, (claims,), (request.key_arn,), (use,))
         )
-        end = blocks.AccountHashChainHead(number + 1, blocks.compute_account_digest(encoded))
+        end = blocks.HashChainHead(number + 1, blocks.compute_account_digest(encoded))
         yield encoded
 
 

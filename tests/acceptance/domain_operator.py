@@ -12,10 +12,10 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AbandonPendingDomainToken,
     ApprovedRequest,
-    ChangeParameters,
     ChangeRequest,
     DomainChange,
     DropDomainKey,
+    ReplaceDomainSettings,
 )
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import DomainSettings, DomainState
@@ -38,7 +38,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import (
-    abandon_installation,
+    abandon_pending_domain_token,
     fetch_rotation_status,
     fetch_status,
     install_domain_token,
@@ -93,7 +93,7 @@ class DomainOperator:
 
     def set_min_retirement_time(self, milliseconds: int) -> None:
         """Set how long a domain key must be retired before it can be dropped."""
-        self.change(ChangeParameters(DomainSettings(milliseconds)))
+        self.change(ReplaceDomainSettings(DomainSettings(milliseconds)))
 
     def drop(self, domain_key: bytes) -> None:
         """Drop a retired domain key, with an offer of every member."""
@@ -134,7 +134,7 @@ class DomainOperator:
     def abandon(self, token: bytes) -> None:
         """Abandon the token that is being installed."""
         approved = self._make_approved_request(AbandonPendingDomainToken(hash_token(token), ()))
-        asyncio.run(abandon_installation(UnixNetwork(), self.roles.coordinator, approved))
+        asyncio.run(abandon_pending_domain_token(UnixNetwork(), self.roles.coordinator, approved))
 
     def read_installation_status(self) -> DomainStatus:
         """Return the status of the installation."""

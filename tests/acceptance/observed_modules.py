@@ -27,7 +27,7 @@ def record_installed_states(data: Path, history: History) -> None:
         greeting = read_greeting(data, name)
         if greeting is not None and greeting.token_hash is not None:
             history.installed.append(describe_installed_state(data, name, greeting.version, greeting.token_hash))
-    state = genesis.verify_genesis((data / "domain" / GENESIS_FILE).read_bytes())
+    state = genesis.verify_genesis_document((data / "domain" / GENESIS_FILE).read_bytes())
     history.installed.append(describe_installed_state(data, "genesis", 0, state.domain))
 
 
@@ -86,7 +86,7 @@ def receive_exactly(connection: socket.socket, size: int) -> bytes:
 
 def describe_installed_state(data: Path, module: str, version: int, token: bytes) -> InstalledState:
     """Return the module's installed state, with its predecessor and signers."""
-    state = genesis.verify_genesis((data / "domain" / GENESIS_FILE).read_bytes())
+    state = genesis.verify_genesis_document((data / "domain" / GENESIS_FILE).read_bytes())
     rule = state.rules.constitutional
     assert isinstance(rule, OperatorThreshold)
     governors = frozenset(operator.hex() for operator in rule.operators)

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from keystead.admin.objects.store_check.command import BUCKET_PREFIX, CheckOutcome, run_checks
-from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY_FILE
+from keystead.host.data_directory import OBJECT_STORE_READER_CREDENTIALS_FILE
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
@@ -86,7 +86,7 @@ def test_errors_say_why_nothing_was_checked(storage: Service, backend: Backend, 
             (backend.url, wrong, ExitStatus.REFUSED, "403 InvalidAccessKeyId"),
             (
                 backend.url,
-                storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE,
+                storage.data / OBJECT_STORE_READER_CREDENTIALS_FILE,
                 ExitStatus.REFUSED,
                 "cannot create the bucket",
             ),

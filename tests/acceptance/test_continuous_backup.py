@@ -13,7 +13,7 @@ import pytest
 
 from keystead.admin.backup.continuous_status import summarize_continuous_backup
 from keystead.host import service_names
-from keystead.transport.monitoring import read_reports
+from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
@@ -51,7 +51,7 @@ def wait_until_shipped(data: Path) -> None:
         elapsed = time.monotonic() - begun
         with chdir(data):  # the absolute path may be too long for a socket
             reports = asyncio.run(
-                read_reports(
+                read_reports_from_processes(
                     UnixNetwork(), {"": service_names.format_monitoring_address(service_names.COORDINATOR_SERVICE)}
                 )
             )

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY_FILE
+from keystead.host.data_directory import OBJECT_STORE_READER_CREDENTIALS_FILE
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service
@@ -32,7 +32,7 @@ def client(storage: Service) -> Any:
 def decrypt(storage: Service, target: Path, key: str, **changed: str) -> subprocess.CompletedProcess[str]:
     """Run the command in an environment that does not name the storage service."""
     configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
-    credentials = storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE
+    credentials = storage.data / OBJECT_STORE_READER_CREDENTIALS_FILE
     environment = {name: value for name, value in storage.environment.items() if name != "AWS_ENDPOINT_URL_S3"}
     where = ("--object-store", configuration["object_store"], "--credentials", str(credentials))
     return subprocess.run(
@@ -74,7 +74,7 @@ def test_the_read_only_access_key_changes_nothing(storage: Service, client: Any)
     client.put_object(Bucket=BUCKET, Key="kept", Body=b"kept")
     url = tomllib.loads((storage.data / "run" / "storage.toml").read_text())["object_store"]
     reader, name = (
-        Backend(url, storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE).client,
+        Backend(url, storage.data / OBJECT_STORE_READER_CREDENTIALS_FILE).client,
         {"Bucket": BUCKET, "Key": "kept"},
     )
     rule = {"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}}

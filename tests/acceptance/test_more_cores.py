@@ -18,7 +18,7 @@ from botocore.credentials import Credentials
 
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.transport.monitoring import read_reports
+from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, list_worker_addresses
 from tests.acceptance.downtime import kill
 from tests.acceptance.probes import wait_until
@@ -77,7 +77,7 @@ def open_clients(service: Service, count: int) -> Iterator[Clients]:
 def read_process_reports(service: Service, role: str) -> Mapping[str, MonitoringReport | None]:
     """Return what each process of a role reports."""
     addresses = list_worker_addresses(f"unix:{service.data}/run/{role}.monitoring.sock")
-    return asyncio.run(read_reports(UnixNetwork(), {address: address for address in addresses}))
+    return asyncio.run(read_reports_from_processes(UnixNetwork(), {address: address for address in addresses}))
 
 
 def count_clients_per_front_end(service: Service) -> list[float]:

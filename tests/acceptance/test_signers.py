@@ -26,7 +26,7 @@ from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.server import CachingMacKeyProvider
-from keystead.transport.modules.connected_modules import ModuleSessionWithoutRequests
+from keystead.transport.modules.connected_modules import ControlOnlyModuleSession
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.aws_cli import start_aws_cli
@@ -150,9 +150,7 @@ class Impostor:
         self._region = name
         network, clock, randomness = UnixNetwork(), HostClock(), SystemRandomness()
         world = (domain, clock, randomness)
-        vouching = ModuleSessionWithoutRequests(
-            network, region.modules, service.load_operator("authentication"), *world
-        )
+        vouching = ControlOnlyModuleSession(network, region.modules, service.load_operator("authentication"), *world)
         self._front_end = service.load_operator("cryptography")
         self._vouching = CachingMacKeyProvider({name: vouching})
         self._pool = ModulePool(network, region.modules, self._front_end, *world)
@@ -164,7 +162,7 @@ class Impostor:
             running = [tasks.create_task(one.run()) for one in (self._sessions, self._pool)]
             async with asyncio.timeout(20):
                 await self._pool.wait_until_ready()
-                while not self._vouching.get_proof_keys():  # noqa: ASYNC110 - the session tells nobody
+                while not self._vouching.get_mac_keys_by_region():  # noqa: ASYNC110 - the session tells nobody
                     await asyncio.sleep(0.05)
             outcomes = [await self._send_forged_request(*request) for request in requests]
             for task in running:
@@ -184,7 +182,7 @@ class Impostor:
             audience=self._front_end.operator,
             context={},
         )
-        voucher = self._vouching.get_proof_keys()[self._region]
+        voucher = self._vouching.get_mac_keys_by_region()[self._region]
         proof = voucher.prover.issue_proof(
             encode_caller_claims(claims),
             SystemRandomness().generate_bytes(16),

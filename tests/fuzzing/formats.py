@@ -12,7 +12,7 @@ import msgspec
 import keystead.core
 from keystead.core.encoding import DocumentCodec, StrictCodec
 from keystead.core.keys import attachments, metadata
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer, decode_any_blob
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore, decode_any_blob
 from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.errors import FormatError, RecordError
 from keystead.primitives import openssh
@@ -36,7 +36,7 @@ _FORMATS = (
     (attachments.decode_aliases, attachments.encode_aliases),
     (attachments.decode_grants, attachments.encode_grants),
     (decode_any_blob, lambda blob: blob.encode()),
-    (KeyStoreEncryptionLayer.decode, KeyStoreEncryptionLayer.encode),
+    (CiphertextFromKeyStore.decode, CiphertextFromKeyStore.encode),
     *[(lambda encoded, kind=kind: Envelope.decode(encoded, kind), Envelope.encode) for kind in SealedContentType],
     (openssh.OperatorPublicKey.from_wire, openssh.OperatorPublicKey.to_wire),
 )

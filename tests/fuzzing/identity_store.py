@@ -18,7 +18,7 @@ from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
 from keystead.services.authentication.reconciling import IdentityStoreReconciler
-from keystead.services.authentication.sharing import is_key_metadata_current
+from keystead.services.authentication.sharing import are_encryption_keys_up_to_date
 from keystead.services.authentication.store_codec import encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.parties import make_person
@@ -105,8 +105,8 @@ def _reset_service():
 def _restart(disk):
     """Do what a service does with its store when it starts."""
     credentials = CredentialStore(disk, _RANDOMNESS)
-    is_key_metadata_current(
-        credentials.contents_without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS
+    are_encryption_keys_up_to_date(
+        credentials.keys_and_settings, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS
     )
     for identity in credentials.identities:
         for key in identity.keys:
@@ -135,7 +135,7 @@ def check_fetched_keys(data):
     async def seek():
         try:
             await IssuerKeyRefresher(
-                lambda: service.credentials.contents_without_identities.issuers, fetch, store, problems.append
+                lambda: service.credentials.keys_and_settings.issuers, fetch, store, problems.append
             ).refresh_on_demand(_URL)
         except PeerUnavailable:
             assert "unexpected" not in problems[0]

@@ -10,7 +10,7 @@ from uuid import UUID
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence.engine import open_database
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 
 DOMAIN_KEY = DomainKeyId(bytes(16))
 WRITER_COUNT = 16
@@ -19,7 +19,7 @@ WRITER_COUNT = 16
 async def write(path: Path, first: int) -> None:
     """Add keys and change each once, until killed."""
     database = open_database(str(path))
-    await SqlDomainKeyWriteControl(database).allow_writes(DOMAIN_KEY, 1)
+    await SqlWriteFenceForDomainKeys(database).allow_writes(DOMAIN_KEY, 1)
     await asyncio.gather(*(_write(SqlKeyWriter(database), first + number) for number in range(WRITER_COUNT)))
 
 

@@ -116,7 +116,7 @@ def _submit_frame(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, 
     content = encode_request_frame(
         pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
     )
-    answer = front_end.peer.exchange(front_end.peer.connection.seal(content))
+    answer = front_end.peer.exchange(front_end.peer.connection.seal_request(content))
     assert isinstance(answer, bytes)
     outcomes = decode_response_frame(answer).outcomes
     assert all(outcome.code == "" for outcome in outcomes), outcomes[0]

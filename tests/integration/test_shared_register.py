@@ -133,7 +133,7 @@ def test_hosts_share_users_until_one_leaves(tmp_path: Path) -> None:
 
     with installation.run_host("host-a"):
         with command("host-a") as credentials:
-            credentials.create_root(AccountId("111122223333"))
+            credentials.create_root_user(AccountId("111122223333"))
         with installation.run_host("host-b", "host-a"):
             installation.configure("host-a", "host-b")
             for name in ("host-a", "host-b", "host-a"):

@@ -125,7 +125,9 @@ def make_authentication_connection(*, introduced: bool) -> tuple[ClientConnectio
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
     voucher = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"token", 0)
-    vouching = SimpleNamespace(get_proof_keys=lambda: {"us-east-1": voucher}, get_session_tokens=lambda: (b"token",))
+    vouching = SimpleNamespace(
+        get_mac_keys_by_region=lambda: {"us-east-1": voucher}, get_session_tokens=lambda: (b"token",)
+    )
     state: Any = SimpleNamespace(find_operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
     keys = (SealingKey(1, bytes(32)),)
@@ -361,7 +363,7 @@ def test_a_link_takes_the_same_first_message_however_it_arrives(opening: bytes, 
 
     def receive() -> None:
         server: Any = SimpleNamespace(
-            admit=lambda _: "host-a", serve=lambda _, host, message: served.append((host, message))
+            authenticate_remote_host=lambda _: "host-a", serve=lambda _, host, message: served.append((host, message))
         )
         transport, end = FakeTransport(), IncomingConnectionProtocol(server, 5)
         end.connection_made(transport)

@@ -22,7 +22,7 @@ from keystead.errors import FormatError, QuorumNotMet, Refusal, UnsatisfiableRul
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region
 from keystead.services.security_module.requests import sessions as operator_key_token
 from keystead.services.security_module.requests.sessions import (
-    SessionClaims,
+    SessionTokenClaims,
     encode_session_token_plaintext,
     unpack_claims,
 )
@@ -32,7 +32,7 @@ ADA = make_person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
 REQUEST = PARTIES.make_change_request(AddDomainKey())
 TOKEN = PARTIES.approve_and_issue_token(REQUEST, ADA)
-PROMISE = promise.PROMISE_TO_INSTALL_CODEC.encode(
+PROMISE = promise.PROMISE_CODEC.encode(
     PromiseToInstallDomainToken(bytes(32), bytes(32), bytes(32), bytes(16), b"signature")
 )
 DOCUMENTS: dict[str, tuple[bytes, DocumentCodec[msgspec.Struct]]] = {
@@ -41,7 +41,7 @@ DOCUMENTS: dict[str, tuple[bytes, DocumentCodec[msgspec.Struct]]] = {
     "change request": (REQUEST, change_request.CODEC),  # type: ignore[dict-item]
     "domain token": (TOKEN, domain_token.CODEC),  # type: ignore[dict-item]
     "domain token body": (domain_token.CODEC.decode(TOKEN).body, domain_token.BODY_CODEC),  # type: ignore[dict-item]
-    "promise": (PROMISE, promise.PROMISE_TO_INSTALL_CODEC),  # type: ignore[dict-item]
+    "promise": (PROMISE, promise.PROMISE_CODEC),  # type: ignore[dict-item]
 }
 Bytes16 = st.binary(min_size=16, max_size=16)
 UUIDS = st.uuids().map(str)
@@ -199,7 +199,7 @@ def test_any_bytes_are_a_canonical_envelope_or_refused(garbage: bytes) -> None:
 def test_an_operator_key_token_survives_encoding_and_decoding(
     session_key: bytes, operator: bytes, times: tuple[int, int]
 ) -> None:
-    claims = SessionClaims(OperatorId(operator), *times)
+    claims = SessionTokenClaims(OperatorId(operator), *times)
     packed = encode_session_token_plaintext(session_key, claims)
     assert (unpack_claims(packed), bytes(packed[: operator_key_token.SESSION_KEY_BYTES])) == (claims, session_key)
 

@@ -10,10 +10,10 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AddDomainKey,
     ApprovedRequest,
-    ChangeParameters,
     ChangeRequest,
     DomainChange,
     DropDomainKey,
+    ReplaceDomainSettings,
     RetireDomainKey,
 )
 from keystead.core.domain.state import DomainSettings, DomainState
@@ -48,7 +48,7 @@ class Operators:
         self._clients = [self._at.make_module_client(name) for name in MODULES]
         running = [self._at.tools.start(client.run()) for client in self._clients]
         await self._install_change(
-            ChangeParameters(DomainSettings(0)), lambda state: state.parameters.retirement_ms == 0
+            ReplaceDomainSettings(DomainSettings(0)), lambda state: state.parameters.retirement_ms == 0
         )
         await self._drive_rotation_until(RotationAction.BEGIN, lambda status: status.number > 0)
         old = self._at.read_published_domain().state.newest_key_id

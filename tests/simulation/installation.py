@@ -23,7 +23,7 @@ from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import AccountId, DomainId, Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.persistence.domain_directory import (
     DomainDirectory,
@@ -51,7 +51,7 @@ from keystead.services.security_module.state.store import open_state_store
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.clients.key_store_client import KeyStoreClient
-from keystead.transport.modules.connected_modules import ModuleSessionWithoutRequests
+from keystead.transport.modules.connected_modules import ControlOnlyModuleSession
 from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -241,7 +241,7 @@ class Installation:
         for task in running:
             task.cancel()
         store = CredentialStore(self.disks[AUTHENTICATION], SeededRandomness(self.seed, "credentials"))
-        self.credentials = {account: store.create_root(account) for account in (ACCOUNT, OTHER_ACCOUNT)}
+        self.credentials = {account: store.create_root_user(account) for account in (ACCOUNT, OTHER_ACCOUNT)}
         await self.add_service(AUTHENTICATION, self._start_authentication_service)
         await self.add_service(OTHER_AUTHENTICATION, self._start_authentication_service)
         await self.add_service(CRYPTOGRAPHY, self._start_front_end)
@@ -432,7 +432,7 @@ class Installation:
         view = self.open_domain_directory()
         network = self.network.make_node(process)
         modules = [module for group in _split_local_and_remote(process.name, MODULES) for module in group]
-        session = ModuleSessionWithoutRequests(
+        session = ControlOnlyModuleSession(
             network, modules, self._make_operator_identity(process.name), view, clock, randomness
         )
         credentials = CredentialStore(self.disks[AUTHENTICATION], randomness)
@@ -440,7 +440,7 @@ class Installation:
         storage = StorageAuthorizer(
             credentials,
             authenticator.signature_verifier,
-            lambda: credentials.contents_without_identities.bucket_keys,
+            lambda: credentials.keys_and_settings.bucket_keys,
             [REGION, OTHER_REGION],
             randomness,
         )
@@ -465,7 +465,9 @@ class Installation:
         cache = RecordsCache(repository, clock, CacheVersionTable(randomness))
         modules = KeyStoreRelay(pool, KeyStoreClient(network, ""))
         admission = AdmissionController(clock, dict.fromkeys(REQUEST_QUOTAS, inf))
-        execution = RequestExecutor(RecordLocator(repository, cache), cache, modules, repository, admission, randomness)
+        execution = RequestExecutor(
+            KeyRecordLoader(repository, cache), cache, modules, repository, admission, randomness
+        )
         health = HealthCheck([pool.has_responsive_module], authentication.can_authenticate, [repository], clock)
         executions = dict.fromkeys((REGION, OTHER_REGION), execution)
         application = KmsApplication(

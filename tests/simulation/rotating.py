@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from keystead.core.domain_key_rotation.repository import RewrapOutcome, RewrapResult, RewrapWriter
+from keystead.core.domain_key_rotation.repository import RewrapOutcome, RewrappedKeyWriter, RewrapResult
 from keystead.core.domain_key_rotation.rotation import RotationLimits
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Clock, Network
@@ -14,7 +14,7 @@ from keystead.services.coordinator.domain_key_rotation.orders import RotationCom
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
-from keystead.services.coordinator.installation.ledger import InstalledDomainView
+from keystead.services.coordinator.installation.ledger import CurrentDomainState
 from keystead.transport.modules.frame_client import ModuleBatchClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -47,10 +47,10 @@ class DelayingProxy:
         return slowly
 
 
-class ObservedRewrapWriter(RewrapWriter):
+class ObservedRewrapWriter(RewrappedKeyWriter):
     """Reports each write."""
 
-    def __init__(self, writer: RewrapWriter, seen: Callable[[KeyChange], None]) -> None:
+    def __init__(self, writer: RewrappedKeyWriter, seen: Callable[[KeyChange], None]) -> None:
         """Take the writer, and the callback for writes."""
         self._writer = writer
         self._seen = seen
@@ -87,7 +87,7 @@ def start_rotation(
 ) -> RotationCommandHandler:
     """Start the rotation beside a coordinator, in its process; return its request handler."""
     frame_client = ModuleBatchClient(
-        network, world.modules, identity, InstalledDomainView(coordinator.ledger), clock, randomness
+        network, world.modules, identity, CurrentDomainState(coordinator.ledger), clock, randomness
     )
     slow_keys: Any = DelayingProxy(world.keys, world.latency)
     slow_rotations: Any = DelayingProxy(world.rotations, world.latency)
@@ -103,7 +103,7 @@ def start_rotation(
         report,
         RotationPolicy(limits=RotationLimits(), retirement_delay_ms=SESSION_RENEWAL_MS),
     )
-    coordinator.check_installable = rotator.check_installation
+    coordinator.check_installable = rotator.check_domain_change_is_safe
     handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)
     for part in (frame_client.run(), rotator.run(), handler.poll_domain_key_usage()):
         process.start(part)

@@ -15,7 +15,7 @@ from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
-from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
+from keystead.services.security_module.state.module_file import FILE_NAME, EncryptedStateFile
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.vault.vault import DomainVault
 from tests.simulation import domain_change
@@ -65,13 +65,13 @@ def inject_wrong_plaintext(patch: pytest.MonkeyPatch) -> None:
 
 def inject_plaintext_key_storage(patch: pytest.MonkeyPatch) -> None:
     """A module stores a plaintext copy beside its encrypted file."""
-    save = ModuleFile.save
+    save = EncryptedStateFile.save
 
     def leaks(self: Any, content: Buffer) -> None:
         save(self, content)
         self._disk.write(f"{FILE_NAME}.copy", bytes(content))
 
-    patch.setattr(ModuleFile, "save", leaks)
+    patch.setattr(EncryptedStateFile, "save", leaks)
 
 
 def inject_lost_shredding_marks(patch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.replication.message import MESSAGE_CODEC, MESSAGE_CONTENTS_CODEC
-from keystead.core.replication.shared import get_primary_to_notify_of_deletion
+from keystead.core.replication.shared import get_region_to_notify_of_deleted_replica
 from keystead.identifiers import Region
 from tests.simulation.test_related_keys import ALL_REGIONS, SECRET, can_decrypt
 from tests.simulators.modules import SHREDDABLE_POLICY
@@ -36,7 +36,9 @@ def read_related_key_metadata(regions: Regions, key: str) -> list[KeyMetadata]:
 def assert_related_keys_agree(regions: Regions, key: str) -> None:
     """Assert that all related keys have the same shared metadata and one primary, and that no message is pending."""
     assert not any(
-        get_primary_to_notify_of_deletion(one.read_key_metadata(key)) for one in regions.of.values() if one.has(key)
+        get_region_to_notify_of_deleted_replica(one.read_key_metadata(key))
+        for one in regions.of.values()
+        if one.has(key)
     )
     there = read_related_key_metadata(regions, key)
     if not there:
@@ -173,7 +175,7 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
 
 
 def _is_forgotten(metadata: KeyMetadata) -> bool:
-    return metadata.shredded > 0 and get_primary_to_notify_of_deletion(metadata) is None
+    return metadata.shredded > 0 and get_region_to_notify_of_deleted_replica(metadata) is None
 
 
 def find_regions_sent_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:

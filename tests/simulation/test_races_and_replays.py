@@ -24,8 +24,8 @@ from keystead.core.protocols.coordination import InstallDomainTokenRequest
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import InstallationDenied, Refusal
-from keystead.services.security_module.membership.tokens import open_domain_keys
-from keystead.transport.clients.coordinator_client import abandon_installation
+from keystead.services.security_module.membership.tokens import decrypt_domain_keys
+from keystead.transport.clients.coordinator_client import abandon_pending_domain_token
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.modules import ModuleDomain, ModuleHost
 
@@ -47,10 +47,10 @@ def compute_token_hash(request: InstallDomainTokenRequest) -> bytes:
 
 async def abandon_token(world: CoordinationWorld, request: InstallDomainTokenRequest, at: str) -> None:
     """Have a quorum abandon a token of version 1 at a coordinator, and wait until that is complete."""
-    state = genesis.verify_genesis(world.domain.genesis)
+    state = genesis.verify_genesis_document(world.domain.genesis)
     world.domain.founded = state, state.domain
     approved = world.domain.make_approved_request(AbandonPendingDomainToken(compute_token_hash(request), ()))
-    await world.operator.start(abandon_installation(world.network.make_node(world.operator), at, approved))
+    await world.operator.start(abandon_pending_domain_token(world.network.make_node(world.operator), at, approved))
     while (await world.fetch_domain_status(at)).in_flight is not None:  # noqa: ASYNC110 - as in ``until``
         await asyncio.sleep(0.1)
 
@@ -205,12 +205,12 @@ def is_call_rejected(host: ModuleHost, request: Request) -> bool:
 
 def list_openable_versions(world: CoordinationWorld, host: ModuleHost) -> list[int]:
     """Return the versions after the removal whose tokens the module can open with everything that it has."""
-    state: DomainState = genesis.verify_genesis(world.domain.genesis)
+    state: DomainState = genesis.verify_genesis_document(world.domain.genesis)
     previous, found = state.domain, []
     for version, token in sorted(world.published_tokens.items()):
         successor: VerifiedDomainToken = succession.verify_next_domain_token(state, previous, token, None)
         state, previous = successor.state, successor.hash
         with suppress(Refusal):
-            open_domain_keys(successor, host.module.identity.id, host.module.identity.sealing)
+            decrypt_domain_keys(successor, host.module.identity.id, host.module.identity.sealing)
             found.append(version)
     return [version for version in found if version > 1]

@@ -8,7 +8,7 @@ from keystead.errors import PeerUnavailable
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.archiver.module_trail import ModuleTrailClient
 from keystead.services.security_module.audit_export import AuditExportConnection
-from keystead.transport.audit_trail_server import MAX_OPEN_FILE_AGE_MS, RemovalPolicy
+from keystead.transport.audit_trail_server import MAX_OPEN_FILE_AGE_MS, AuditFileRemovalPolicy
 from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.parties import make_person
@@ -52,7 +52,7 @@ class ArchivedModule:
             module,
             module.trail,
             module.clock,
-            RemovalPolicy(key, self.retention),
+            AuditFileRemovalPolicy(key, self.retention),
             lambda _refusal: None,
             lambda _part: None,
         )

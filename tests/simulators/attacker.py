@@ -171,7 +171,7 @@ class Attacker:
             if self._is_new_attempt(sealed, slot, secret):
                 with (
                     suppress(SealError),
-                    self.sealing[secret].open(root_keeping.build_sealing_info(slot), sealed) as content,
+                    self.sealing[secret].open(root_keeping.build_hpke_info_for_root_secrets(slot), sealed) as content,
                 ):
                     self._take_secrets(bytes(content.view))
 

@@ -15,11 +15,11 @@ from keystead.core.domain.installation import (
     TokenSubmission,
 )
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.repository import DomainKeyWriteControl
+from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.protocols.coordination import (
     DomainStatus,
     InstallDomainTokenRequest,
-    InstalledVersion,
+    InstalledDomainVersion,
     sign_request_to_install_token,
 )
 from keystead.identifiers import DomainKeyId, ModuleId
@@ -41,7 +41,7 @@ from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SimPro
 T = TypeVar("T")
 
 
-class KillableRepositories(TokenRepository, DomainKeyWriteControl):
+class KillableRepositories(TokenRepository, WriteFenceForDomainKeys):
     """The repositories as one coordinator sees them: each write takes time and may kill the process."""
 
     def __init__(self, world: "CoordinationWorld", process: SimProcess) -> None:
@@ -211,9 +211,9 @@ class CoordinationWorld:
         token = self.domain.propose(change or AddDomainKey())
         return sign_request_to_install_token(token, self.domain.operators[by].id, self.domain.keys[by])
 
-    async def install(self, request: InstallDomainTokenRequest, at: str = "coordinator") -> InstalledVersion:
+    async def install(self, request: InstallDomainTokenRequest, at: str = "coordinator") -> InstalledDomainVersion:
         """Return once the token is installed everywhere."""
-        answer: InstalledVersion = await self.operator.start(
+        answer: InstalledDomainVersion = await self.operator.start(
             install_domain_token(self.network.make_node(self.operator), at, request)
         )
         return answer

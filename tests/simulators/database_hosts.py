@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Operator, Permission, derive_operator_id
 from keystead.core.protocols.introductions import (
-    HOST_ANNOUNCEMENT_CODEC,
+    DATABASE_HOST_ANNOUNCEMENT_CODEC,
+    DATABASE_SERVER_COMMON_NAME,
     POSTGRESQL_USER_NAME,
-    SERVER_CERTIFICATE_COMMON_NAME,
     DatabaseHostAnnouncement,
 )
 from keystead.identifiers import DomainId
@@ -28,13 +28,13 @@ class SimulatedHost:
         self.coordinator = coordinator or OperatorKey.generate(SystemRandomness(), "")
         self.link = link or OperatorKey.generate(SystemRandomness(), "")
         signer = derive_operator_id(self.coordinator.public_key)
-        server, _ = pinned_certificates.generate(signer.hex(), SERVER_CERTIFICATE_COMMON_NAME, ["127.0.0.1"])
+        server, _ = pinned_certificates.generate(signer.hex(), DATABASE_SERVER_COMMON_NAME, ["127.0.0.1"])
         client, _ = pinned_certificates.generate(signer.hex(), POSTGRESQL_USER_NAME)
         self.introduction = DatabaseHostAnnouncement(DOMAIN, signer, name, f"{name}.example", server, client)
 
     def make_signed_introduction(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
         """Return the host's signed introduction, optionally with changed fields or another key."""
-        return HOST_ANNOUNCEMENT_CODEC.encode(
+        return DATABASE_HOST_ANNOUNCEMENT_CODEC.encode(
             replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519
         )
 

@@ -10,7 +10,7 @@ from keystead.core.ports import Buffer, Channel
 from keystead.core.protocols import device
 from keystead.errors import PeerUnavailable
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.services.device.domain import DomainTracker
+from keystead.services.device.domain import DomainMembershipTracker
 from keystead.services.device.pin import PinFile
 from keystead.services.device.server import DeviceConnection
 from keystead.services.device.token import Pkcs11Token
@@ -25,7 +25,7 @@ from tests.simulators.soft_hsm import PASSWORD
 class DirectDevice(Channel):
     """The module's connection to a device service, which responds before ``call`` returns."""
 
-    def __init__(self, token: Pkcs11Token, domain: DomainTracker | None = None) -> None:
+    def __init__(self, token: Pkcs11Token, domain: DomainMembershipTracker | None = None) -> None:
         self.token = token
         self.domain = domain
         self.disconnect_count = 0
@@ -70,7 +70,7 @@ class DeviceHost(ModuleHost):
             pin.write_text(PASSWORD)
             pin_file = PinFile(pin, MemoryDisk(self.randomness))
             token = Pkcs11Token(self.domain.library, self.name, pin_file, self.name.encode())
-            self.device = DirectDevice(token, DomainTracker(self.read_published_domain))
+            self.device = DirectDevice(token, DomainMembershipTracker(self.read_published_domain))
         self.device.close()
         return RootSecretsInHsm(Hsm(self.device))
 

@@ -26,7 +26,7 @@ from keystead.services.event_reader.server import EventReader
 from keystead.services.frontend.stages.count_events import CountEventsStage
 from keystead.services.frontend.stages.lookup_events import LookupEventsStage
 from keystead.services.security_module.audit_export import AuditExportConnection
-from keystead.transport.audit_trail_server import RemovalPolicy
+from keystead.transport.audit_trail_server import AuditFileRemovalPolicy
 from keystead.transport.clients.event_reader_client import EventReaderClient
 from keystead.transport.exchange import RequestConnection
 from tests.simulators.archived_module import DirectChannel
@@ -91,7 +91,7 @@ class EventLookupHost:
                 lambda error: self.reports.append(("lookup_refused", {"kind": type(error).__name__})),
             )
         else:
-            module, terms = self.hosts[address].module, RemovalPolicy(None, self.retention)
+            module, terms = self.hosts[address].module, AuditFileRemovalPolicy(None, self.retention)
             accepted = AuditExportConnection(module, module.trail, module.clock, terms, lambda _: None, lambda _: None)
         accepted.on_channel_open(
             _TamperingChannel(handler, self) if address == READER_ADDRESS else DirectChannel(handler)

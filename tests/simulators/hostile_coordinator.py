@@ -18,14 +18,14 @@ from keystead.core.domain.change_request import (
     RemoveMember,
 )
 from keystead.core.domain.promise import get_members_needed_to_install_token
-from keystead.core.domain.release import ProofOfAbandonedDomainToken, get_members_before_or_after_change
+from keystead.core.domain.release import ProofOfAbandonedDomainToken, get_union_of_old_and_new_members
 from keystead.core.domain.state import DomainState, SealingKeyStatus
 from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import Refusal
 from keystead.identifiers import DomainKeyId, ModuleId
-from keystead.services.security_module.membership.tokens import open_domain_keys
+from keystead.services.security_module.membership.tokens import decrypt_domain_keys
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut
 
@@ -126,10 +126,10 @@ class AdversarialDomain:
     ) -> bool:
         """Request a promise, and keep it."""
         answer = self.call(host, messages.PromiseSuccessor(token_history.token, abandonment_proof))
-        if isinstance(answer, messages.InstallPromiseResponse):
+        if isinstance(answer, messages.PromiseToInstallResponse):
             token_history.promises[host.module.identity.id] = answer.promise
             self.observed_actions.add("switch" if abandonment_proof else "promise")
-        return isinstance(answer, messages.InstallPromiseResponse)
+        return isinstance(answer, messages.PromiseToInstallResponse)
 
     def abandon(self, token_history: TokenHistory, lost: tuple[ModuleId, ...] | None = None) -> bytes:
         """Return a quorum's request to abandon a token; by default it declares the destroyed module lost."""
@@ -143,10 +143,10 @@ class AdversarialDomain:
     def release(self, host: ModuleHost, token_history: TokenHistory, request: bytes) -> bool:
         """Request a release, and keep it."""
         answer = self.call(host, messages.ReleaseSuccessor(request))
-        if isinstance(answer, messages.AbandonConfirmationResponse):
+        if isinstance(answer, messages.ConsentToAbandonResponse):
             token_history.releases[request][host.module.identity.id] = answer.release
             self.observed_actions.add("release")
-        return isinstance(answer, messages.AbandonConfirmationResponse)
+        return isinstance(answer, messages.ConsentToAbandonResponse)
 
     def install(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Send a module all promises for a token, and another module's statement that it has installed it.
@@ -160,7 +160,7 @@ class AdversarialDomain:
             answer = self.call(
                 host, messages.Ingest(token_history.token, tuple(token_history.promises.values()), statement)
             )
-            if isinstance(answer, messages.InstallationResponse):
+            if isinstance(answer, messages.DomainTokenInstalledResponse):
                 token_history.statements[host.module.identity.id] = answer.statement
                 self.observed_actions.add("install")
                 return True
@@ -175,14 +175,16 @@ class AdversarialDomain:
             messages.PromiseSuccessor(altered),
             messages.Ingest(altered, tuple(token_history.promises.values())),
         ):
-            if isinstance(self.call(host, request), messages.InstallPromiseResponse | messages.InstallationResponse):
+            if isinstance(
+                self.call(host, request), messages.PromiseToInstallResponse | messages.DomainTokenInstalledResponse
+            ):
                 raise InvariantViolated(f"{host.name} accepted an altered token")
 
     def export_random_key(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Ask a module for a token's keys, for each module that has installed it; return whether it sent any."""
         for module, statement in token_history.statements.items():
             answer = self.call(host, messages.ExportRandomKey(statement))
-            if isinstance(answer, messages.ExportedTokenKeyResponse):
+            if isinstance(answer, messages.KeyForDomainTokenResponse):
                 token_history.imported_random_key[module].add(answer.sealed)
                 self.observed_actions.add("hand-over")
         return bool(token_history.imported_random_key)
@@ -196,7 +198,7 @@ class AdversarialDomain:
 
     def _may_receive_token(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Whether a module may receive a token: always if it can abandon it, otherwise once no module will."""
-        ids = get_members_before_or_after_change(token_history.predecessor, token_history.successor)
+        ids = get_union_of_old_and_new_members(token_history.predecessor, token_history.successor)
         if (
             host.module.identity.id in ids
             or token_history.successor.state.active_member_ids <= token_history.statements.keys()
@@ -291,7 +293,7 @@ class AdversarialDomain:
         for key, imported_random_key in product((state_store.identity.sealing, state_store.offered_key), given):
             try:
                 if key is not None:
-                    open_domain_keys(token_history.successor, state_store.identity.id, key, imported_random_key)
+                    decrypt_domain_keys(token_history.successor, state_store.identity.id, key, imported_random_key)
                     return True
             except Refusal:
                 continue
@@ -349,7 +351,7 @@ class AdversarialDomain:
                     raise InvariantViolated(f"{host.name} cannot release its promise")
 
     def _list_possible_installers(self, token_history: TokenHistory) -> list[ModuleHost]:
-        ids = get_members_before_or_after_change(token_history.predecessor, token_history.successor)
+        ids = get_union_of_old_and_new_members(token_history.predecessor, token_history.successor)
         return [host for host in self.living_hosts if host.module.identity.id in ids]
 
     def _choose_last_change(self, leader: ModuleHost) -> DomainChange:

@@ -41,7 +41,7 @@ class IdentityClients:
         randomness = SeededRandomness(5, "identity clients")
         self.disk = MemoryDisk(randomness)
         self.credentials = CredentialStore(self.disk, randomness)
-        self.root = self.credentials.create_root(ACCOUNT)
+        self.root = self.credentials.create_root_user(ACCOUNT)
         self.reported: list[str] = []
         self.log = MemoryLog()
 

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from keystead.bootstrap.identity_trail import format_trail_directory_name, open_identity_trail
-from keystead.core.audit.identity_events import build_host_event
+from keystead.bootstrap.identity_trail import format_audit_trail_directory_name, open_authentication_audit_trail
+from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.domain.state import Permission
-from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
+from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
 from keystead.core.ports import AppendOnlyLog
 from keystead.host.service_names import AUTHENTICATION_SERVICE, OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk, HostLog
@@ -22,27 +22,29 @@ from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomn
 
 SERVICE = make_person("authentication", Permission.VOUCH)
 KEY = SERVICE.key
-AUDIT_EVENT = build_host_event(bytes(16), "ada", "principal-put", SERVICE.operator.id)
+AUDIT_EVENT = build_event_for_local_action(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 
 
 def make_memory_trail(log: MemoryLog | None = None) -> IdentityAuditTrail:
     """Return an audit trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
-    return IdentityAuditTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: HISTORY_FORMAT_LEVEL)
+    return IdentityAuditTrail(
+        lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: MIN_FORMAT_LEVEL_FOR_HISTORY
+    )
 
 
 def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]:
     """Fill the directory of the authentication service as a first start does; return the root user's access key."""
     disk = HostDisk(data / AUTHENTICATION_SERVICE)
     disk.write(OPERATOR_KEY_FILE, KEY.dump())
-    return CredentialStore(disk, SystemRandomness()).create_root(account)
+    return CredentialStore(disk, SystemRandomness()).create_root_user(account)
 
 
 @contextmanager
 def change_identity_store(folder: Path, repository: str) -> Iterator[CredentialStore]:
     """Open the identity store in this directory for a change, as a command on the host does."""
     with (
-        open_identity_trail(folder, KEY, folder) as trail,
+        open_authentication_audit_trail(folder, KEY, folder) as trail,
         lock_for_change(
             HostDisk(folder), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
         ) as credentials,
@@ -60,4 +62,4 @@ def read_audit_trail(log: AppendOnlyLog) -> tuple[TrailReader, list[AuditEntry]]
 
 def read_host_audit_trail(folder: Path) -> tuple[TrailReader, list[AuditEntry]]:
     """Read the audit trail in a host's directory, like ``read_audit_trail``."""
-    return read_audit_trail(HostLog(folder / format_trail_directory_name(SERVICE.operator.id)))
+    return read_audit_trail(HostLog(folder / format_audit_trail_directory_name(SERVICE.operator.id)))

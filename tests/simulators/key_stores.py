@@ -20,7 +20,7 @@ from keystead.core.key_stores.store import (
     KeyStore,
     KeyStoreError,
     KeyStoreFailure,
-    get_state_of_backed_kms_key,
+    get_kms_key_state_for_key_store,
 )
 from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA, SHARED_QUOTA_RATES
 from keystead.core.protocols.aws_json.shapes import XksProxyAuthenticationCredentialType
@@ -34,14 +34,14 @@ from keystead.core.protocols.key_store_requests import (
     verify_request,
 )
 from keystead.core.protocols.signed import get_active_member_keys
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import ServiceError
 from keystead.services.key_stores.administration import KeyStoreManager
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.services.key_stores.reconciliation import Reconciler
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
-from keystead.services.security_module.key_stores import SigningKeyStoreClient
+from keystead.services.security_module.key_stores import AuthenticatedKeyStoreClient
 from tests.simulators.operations import SimulatedService
 from tests.simulators.parties import make_domain_member, make_module_identity, make_person
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -104,12 +104,12 @@ class SimulatedBackend(KeyStoreBackend):
         self._raise_configured_failure()
         vector = self._randomness.generate_bytes(12)
         sealed = AESGCM(self.keys[request.key]).encrypt(vector, request.content, request.resource.encode())
-        return KeyStoreEncryptionLayer(vector=vector, ciphertext=sealed[:-16], tag=sealed[-16:]).encode()
+        return CiphertextFromKeyStore(vector=vector, ciphertext=sealed[:-16], tag=sealed[-16:]).encode()
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Decrypt."""
         self._raise_configured_failure()
-        parts = KeyStoreEncryptionLayer.decode(request.content)
+        parts = CiphertextFromKeyStore.decode(request.content)
         try:
             return AESGCM(self.keys[request.key]).decrypt(
                 parts.vector, parts.ciphertext + parts.tag, request.resource.encode()
@@ -151,7 +151,7 @@ class SimulatedKeyStores:
         identity, key = make_module_identity(MODULE), make_person(SERVICE).key
         service = self.service
         service.domain = structs.replace(service.domain, members=(make_domain_member(MODULE),))
-        service.key_stores = SigningKeyStoreClient(identity.id, identity.signing, (key.public_key,))
+        service.key_stores = AuthenticatedKeyStoreClient(identity.id, identity.signing, (key.public_key,))
         service.carry = self.relay_request
         self.start()
 
@@ -203,7 +203,7 @@ class SimulatedKeyStores:
         """Report keys as a module does; return the keys to report next."""
         records = {metadata.arn: metadata for metadata in map(self.service.read_key_metadata, self.service.records)}
         fates = {
-            binding: get_state_of_backed_kms_key(binding, records[binding.resource])
+            binding: get_kms_key_state_for_key_store(binding, records[binding.resource])
             if binding.resource in records
             else "missing"
             for binding in wanted

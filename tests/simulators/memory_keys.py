@@ -10,8 +10,8 @@ from keystead.core.domain_key_rotation.repository import (
     KeyToRewrap,
     RemainingKeyCounts,
     RewrapOutcome,
+    RewrappedKeyWriter,
     RewrapResult,
-    RewrapWriter,
 )
 from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
@@ -27,7 +27,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     apply_key_change,
 )
-from keystead.core.keys.repository import DomainKeyWriteControl, KeyReader, KeyWriter, SealedMetadataReader
+from keystead.core.keys.repository import KeyReader, KeyWriter, SealedMetadataReader, WriteFenceForDomainKeys
 from keystead.core.operations.access.grant_index import list_retiring_principals
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
@@ -56,7 +56,7 @@ class _State:
 
 
 class MemoryKeyRepository(
-    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyWriteControl, KeysToRewrapReader, RewrapWriter
+    KeyReader, SealedMetadataReader, KeyWriter, WriteFenceForDomainKeys, KeysToRewrapReader, RewrappedKeyWriter
 ):
     """Implements every port of the key repository. Owned by one event loop."""
 

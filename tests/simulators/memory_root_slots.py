@@ -6,7 +6,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.escrow import EscrowClient, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.memory_slot import RootSecretsInMemory
-from keystead.services.security_module.state.module_file import can_open, read_generation
+from keystead.services.security_module.state.module_file import can_decrypt_state_file, read_generation
 from keystead.services.security_module.state.root_slot import RootSecretStorage
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import SeededRandomness
@@ -49,7 +49,7 @@ class MemorySlotHost(ModuleHost):
 
     def open_root_secret_storage(self) -> RootSecretStorage:
         """Return the root slot, restored from every other module."""
-        fits = partial(can_open, self.disk)
+        fits = partial(can_decrypt_state_file, self.disk)
         self.slot = RootSecretsInMemory(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)
         self.deposits: dict[str, EscrowClient] = {}
         self.slot.on_change = self.synchronize_deposits

@@ -31,10 +31,10 @@ from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
 from keystead.core.protocols.module_session.operator_connection import (
     ConnectionEvent,
-    DecryptedResponseEvent,
-    FrameRejectionEvent,
+    ControlReplyReceived,
+    DecryptedResponse,
     OperatorSideConnection,
-    ReplyEvent,
+    RequestRejectedByModule,
 )
 from keystead.core.protocols.module_session.rewrapping import (
     KeyRewrapResult,
@@ -98,15 +98,15 @@ class PinnedDomains:
         """Return the newest state of the domain pinned for a region."""
         return self.domain.others[region].state if region in self.domain.others else None
 
-    def is_known_to_exclude(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Whether no domain is pinned for a region."""
         return region not in self.domain.others
 
 
 def publish(disk: Disk, version: int, token: bytes, promises: Iterable[bytes]) -> None:
     """Publish an installed token with its promises."""
-    DomainTokenFiles(disk).publish_installed_token(
-        version, token, {ModuleId(promise.PROMISE_TO_INSTALL_CODEC.decode(one).member): one for one in promises}
+    DomainTokenFiles(disk).write_installed_domain_token(
+        version, token, {ModuleId(promise.PROMISE_CODEC.decode(one).member): one for one in promises}
     )
 
 
@@ -161,7 +161,7 @@ class ModuleHost:
     def member(self) -> Member:
         """The module as a genesis lists it."""
         answer = self.call(messages.Identify())
-        assert isinstance(answer, messages.PublicIdentity)
+        assert isinstance(answer, messages.ModulePublicKeysResponse)
         return Member.from_public_keys(
             self.name, IdentityPublicKey(answer.ed25519, answer.mldsa65), answer.sealing, answer.slot
         )
@@ -210,23 +210,23 @@ class OperatorPeer:
         """Return the response to a call."""
         self.handler.on_channel_message(self.connection.encode_call(request))
         answered = self.heard[-1]
-        assert isinstance(answered, ReplyEvent)
+        assert isinstance(answered, ControlReplyReceived)
         return answered.response
 
     def attach(self, session: Session, client_nonce: bytes) -> Response:
         """Return the response to Attach."""
         self.handler.on_channel_message(self.connection.attach_session(session, client_nonce))
         answered = self.heard[-1]
-        assert isinstance(answered, ReplyEvent)
+        assert isinstance(answered, ControlReplyReceived)
         return answered.response
 
     def exchange(self, frame: bytes) -> bytes | ErrorResponse:
         """Return the content of the response to a frame, or the error response."""
         self.handler.on_channel_message(frame)
         match self.heard[-1]:
-            case DecryptedResponseEvent(content):
+            case DecryptedResponse(content):
                 return bytes(content)
-            case FrameRejectionEvent(refusal):
+            case RequestRejectedByModule(refusal):
                 return refusal
             case other:
                 raise AssertionError(other)
@@ -278,7 +278,8 @@ class ModuleDomain:
             rules=QuorumRules(OperatorThreshold(1, (officer,))),
         )
         operator_signatures = [
-            genesis.sign_as_operator(body, self.operators[name].id, key) for name, key in self.keys.items()
+            genesis.sign_genesis_document_as_operator(body, self.operators[name].id, key)
+            for name, key in self.keys.items()
         ]
         signed = GenesisDocument(body, tuple(sorted(operator_signatures, key=lambda one: one.operator)), ())
         self.drafted = genesis.GENESIS_DOCUMENT_CODEC.encode(signed)
@@ -293,8 +294,8 @@ class ModuleDomain:
         )
         for host in self.hosts:
             answer = host.call(messages.AdoptGenesis(self.genesis))
-            assert isinstance(answer, messages.InstallationResponse), answer
-        self.founded = genesis.verify_genesis(self.genesis), genesis.compute_domain_id(body)
+            assert isinstance(answer, messages.DomainTokenInstalledResponse), answer
+        self.founded = genesis.verify_genesis_document(self.genesis), genesis.compute_domain_id(body)
         return self
 
     def _make_member(self, host: ModuleHost) -> Member:
@@ -344,7 +345,7 @@ class ModuleDomain:
             if host.name in self.recovery:
                 continue
             answer = host.call(messages.PromiseSuccessor(token))
-            assert isinstance(answer, messages.InstallPromiseResponse), answer
+            assert isinstance(answer, messages.PromiseToInstallResponse), answer
             given.append(answer.promise)
         return tuple(given)
 
@@ -353,7 +354,7 @@ class ModuleDomain:
         promises = self.collect_install_promises(token)
         for host in self.hosts:
             answer = host.call(messages.Ingest(token, promises))
-            assert isinstance(answer, messages.InstallationResponse), answer
+            assert isinstance(answer, messages.DomainTokenInstalledResponse), answer
         successor = succession.verify_next_domain_token(self.state, self.hash, token, None)
         self.founded = successor.state, successor.hash
         self.tokens.append(token)
@@ -394,7 +395,7 @@ class ModuleDomain:
             peer.attach(self.negotiate_session("carrier"), self.randomness.generate_bytes(16)), messages.AttachResponse
         )
         content = peer.exchange(
-            peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(record.head, record.tokens),)))
+            peer.connection.seal_request(encode_rewrap_request((WrappedKeyRecord(record.head, record.tokens),)))
         )
         assert isinstance(content, bytes)
         (outcome,) = decode_rewrap_response(content).outcomes
@@ -472,7 +473,7 @@ class FrontEnd:
         """Return the outcomes of a frame of these items; changes are applied."""
         made_by = self.voucher.operator_key_token if voucher is None else voucher
         work = pack_requests_into_frame([(item, made_by) for item in items])
-        answer = self.peer.exchange(self.peer.connection.seal(encode_request_frame(work)))
+        answer = self.peer.exchange(self.peer.connection.seal_request(encode_request_frame(work)))
         assert isinstance(answer, bytes), answer
         outcomes = decode_response_frame(answer).outcomes
         for outcome in outcomes:
@@ -483,7 +484,7 @@ class FrontEnd:
     def announce_written_metadata(self, *heads: bytes) -> None:
         """Notify the module of the metadata records that were written."""
         content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
-        assert isinstance(self.peer.exchange(self.peer.connection.seal(content)), bytes)
+        assert isinstance(self.peer.exchange(self.peer.connection.seal_request(content)), bytes)
 
     def apply(self, change: KeyTransaction) -> None:
         """Write a module's changes to the repository."""

@@ -44,15 +44,15 @@ from keystead.core.operations.lookup import (
     AliasesPage,
     KeyLookup,
     KeysPage,
-    KeysThatMustExist,
-    KeysToLoadIfPresent,
-    KeyToLoadIfPresent,
     Lookup,
+    LookupOfOptionalKey,
+    LookupOfOptionalKeys,
+    LookupOfRequiredKeys,
     SearchPage,
 )
 from keystead.core.operations.operation import perform_operation
 from keystead.core.operations.quotas import build_throttling_error
-from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
+from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.operations.references import AliasReference, KeyReference
 from keystead.core.operations.table import find_operation
 from keystead.core.policy.condition_keys import ConditionValue
@@ -153,7 +153,7 @@ class NoReplication:
         """Raise NotPinned."""
         raise NotPinned(to)
 
-    def read_contents(self, message: bytes, region: Region) -> MessageContents:
+    def read_message_contents(self, message: bytes, region: Region) -> MessageContents:
         """Raise NotPinned."""
         raise NotPinned(region)
 
@@ -184,7 +184,7 @@ class SimulatedService:
     domain: DomainState = field(default_factory=lambda: make_single_key_domain(SimulatedVault().domain_key_id))
     replication: ReplicationMessenger = field(default_factory=NoReplication)
     clock: int = START_TIME_MS
-    attestation: RecipientVerifier = field(default_factory=UnconfiguredAttestationVerifier)
+    attestation: RecipientVerifier = field(default_factory=RejectAllAttestationVerifier)
     key_stores: CustomKeyStoreClient = field(default_factory=UnconfiguredKeyStoreClient)
     missing: set[str] = field(default_factory=set)
     """Principals that do not exist; every other principal in a policy or grant does."""
@@ -246,15 +246,17 @@ class SimulatedService:
         self, lookup: Lookup, account: str, missing: NotFoundErrorFactory
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
-            case KeysThatMustExist():
+            case LookupOfRequiredKeys():
                 records = {
                     index: self._find_record(index, want, missing) for index, want in lookup.sort_by_ownership(account)
                 }
                 return (), tuple(records[index] for index in sorted(records))
-            case KeysToLoadIfPresent(wanted):
+            case LookupOfOptionalKeys(wanted):
                 ids = [(want, self._resolve_key_id(want.reference)) for want in wanted]
-                return (), tuple(want.trim_record(self.records[found]) for want, found in ids if found in self.records)
-            case KeyToLoadIfPresent(reference):
+                return (), tuple(
+                    want.omit_unneeded_key_versions(self.records[found]) for want, found in ids if found in self.records
+                )
+            case LookupOfOptionalKey(reference):
                 wanted_id = self._resolve_key_id(reference)
                 return (), tuple(one for key_id, one in self.records.items() if key_id == wanted_id)
         return self._list_page(lookup)
@@ -302,7 +304,7 @@ class SimulatedService:
 
     def open(self, record: KeyRecord) -> VerifiedKeyRecord:
         """Open a record as a module does."""
-        return verify_key_record(self.vault.open_metadata(record.head), record)
+        return verify_key_record(self.vault.decrypt_metadata(record.head), record)
 
     def read_key_metadata(self, key_id: KeyId) -> KeyMetadata:
         """Return the key's current metadata record."""
@@ -338,7 +340,7 @@ class SimulatedService:
         record = None if key_id is None else self.records.get(key_id)
         if record is None:
             raise missing(index, reference)
-        return want.trim_record(record)
+        return want.omit_unneeded_key_versions(record)
 
     def _resolve_key_id(self, reference: KeyReference) -> KeyId | None:
         if isinstance(reference, AliasReference):

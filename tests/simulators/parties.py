@@ -20,7 +20,7 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
-from keystead.services.security_module.membership.tokens import issue_token, open_domain_keys
+from keystead.services.security_module.membership.tokens import decrypt_domain_keys, issue_token
 from keystead.services.security_module.state.store import ModuleIdentity
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -83,16 +83,16 @@ class Parties:
             GenesisDocument(
                 body,
                 tuple(
-                    genesis.sign_as_operator(body, party.operator.id, party.key)
+                    genesis.sign_genesis_document_as_operator(body, party.operator.id, party.key)
                     for party in sorted(people, key=lambda party: party.operator.id)
                 ),
                 tuple(
-                    genesis.sign_as_member(body, identity.id, identity.signing)
+                    genesis.sign_genesis_document_as_member(body, identity.id, identity.signing)
                     for identity in sorted(map(make_module_identity, modules), key=lambda party: party.id)
                 ),
             )
         )
-        self.state: DomainState = genesis.verify_genesis(self.genesis)
+        self.state: DomainState = genesis.verify_genesis_document(self.genesis)
         self.hash: bytes = self.state.domain
         self.keys: dict[DomainKeyId, Secret] = {}
         self.promises: tuple[bytes, ...] = ()
@@ -138,14 +138,14 @@ class Parties:
         signed_promise = promise.sign_promise_to_install_domain_token(
             self.state.domain, self.hash, successor, identity.id, identity.signing
         )
-        return promise.PROMISE_TO_INSTALL_CODEC.encode(signed_promise)
+        return promise.PROMISE_CODEC.encode(signed_promise)
 
     def advance_to(self, token: bytes, now: int = FIXED_NOW_MS) -> None:
         """Advance to the state in a token."""
         successor = self.verify_successor(token, now)
         self.promises = tuple([self.make_install_promise(name, successor.hash) for name in self.modules])
         opener = make_module_identity(self.modules[0])
-        self.keys = dict(open_domain_keys(successor, opener.id, opener.sealing))
+        self.keys = dict(decrypt_domain_keys(successor, opener.id, opener.sealing))
         self.state, self.hash = successor.state, successor.hash
 
 

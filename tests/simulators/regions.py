@@ -26,11 +26,11 @@ from keystead.errors import PeerUnavailable, RepositoryUnavailable
 from keystead.identifiers import KeyId, Region, root_arn
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.replicator import RegionDatabaseAndModules, Replicator
+from keystead.services.frontend.replicator import ReplicationEndpoint, Replicator
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from tests.simulators.front_end import NoKeyStores, call_application, join_headers, make_http_request
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -112,7 +112,7 @@ class RegionInMemory:
         answer = self.domain.hosts[1].call(request)
         if isinstance(answer, messages.ErrorResponse):
             raise answer.to_exception()
-        if isinstance(answer, messages.WriteReplicationResponse):
+        if isinstance(answer, messages.ReplicationMessagesResponse):
             self.written += answer.replication_messages.values()
         if isinstance(answer, messages.ApplyReplicationResponse) and answer.reply:
             self.written.append(answer.reply)
@@ -192,14 +192,14 @@ class Regions:
             for name, region in self.of.items()
         }
         self.access = {
-            name: RegionDatabaseAndModules(region.repository, region.repository, region, caches[name].invalidate)
+            name: ReplicationEndpoint(region.repository, region.repository, region, caches[name].invalidate)
             for name, region in self.of.items()
         }
         self.replicator = Replicator(self.access, self.complaints.append)
         admission = AdmissionController(clock, dict.fromkeys(REQUEST_QUOTAS, inf))
         executions = {
             name: RequestExecutor(
-                RecordLocator(region.repository, caches[name]),
+                KeyRecordLoader(region.repository, caches[name]),
                 caches[name],
                 KeyStoreRelay(region, NoKeyStores()),
                 region.repository,
@@ -318,7 +318,7 @@ class Regions:
         record = asyncio.run(simulated.repository.get_record(KeyId(key)))
         assert record is not None
         due = simulated.domain.hosts[0].call(messages.AttestDue((record.head,)))
-        assert isinstance(due, messages.ExpiryStatementsResponse)
+        assert isinstance(due, messages.KeysDueForDeletionResponse)
         ended = simulated.domain.hosts[1].call(messages.EndDue(record.head, record.attachments, due.statements[0]))
         assert isinstance(ended, messages.ScheduledDeletionResponse), ended
         asyncio.run(simulated.repository.apply(ended.change))

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Listener, Network, Randomness
-from keystead.core.protocols.module_session.connection import ModuleSideConnection, SessionOwner
+from keystead.core.protocols.module_session.connection import ModuleSideConnection, SessionOperatorAndExpiry
 from keystead.core.protocols.module_session.handshake import (
     SESSION_LIFETIME_MS,
     GrantedSession,
@@ -22,7 +22,7 @@ from keystead.core.protocols.module_session.messages import (
     Attach,
     Greeting,
     Negotiate,
-    NumberedRequest,
+    RequestEnvelope,
     Response,
     SessionResponse,
     build_error_response,
@@ -49,7 +49,7 @@ from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.requests.sessions import (
     SESSION_KEY_BYTES,
-    SessionClaims,
+    SessionTokenClaims,
     encode_session_token_plaintext,
     unpack_claims,
 )
@@ -150,7 +150,7 @@ class SessionModule:
         key = Secret.random(SESSION_KEY_BYTES, self.randomness)
         expires = now + self.domain.lifetime
         nonce = self.randomness.generate_bytes(NONCE_BYTES)
-        packed = encode_session_token_plaintext(key.view, SessionClaims(admitted.operator, now, expires))
+        packed = encode_session_token_plaintext(key.view, SessionTokenClaims(admitted.operator, now, expires))
         named = encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest)
         token = (
             named
@@ -162,7 +162,7 @@ class SessionModule:
         grant = GrantedSession(session_key=key, operator_key_token=token, expires=expires)
         return SessionResponse(create_accept_message(admitted, grant, self.member.id, self.identity))
 
-    def open_operator_key_token(self, operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
+    def open_operator_key_token(self, operator_key_token: bytes) -> tuple[SessionOperatorAndExpiry, bytes]:
         """Open an operator key token."""
         stated = len(encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest))
         nonce, sealed = operator_key_token[stated : stated + NONCE_BYTES], operator_key_token[stated + NONCE_BYTES :]
@@ -170,7 +170,7 @@ class SessionModule:
             self.domain.shared_key.view, DomainSeparationLabel.OPERATOR_KEY_TOKEN, nonce, sealed, self.domain.domain
         )
         claims = unpack_claims(packed)
-        return SessionOwner(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_BYTES]
+        return SessionOperatorAndExpiry(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_BYTES]
 
 
 class ModuleHandler(ChannelHandler):
@@ -203,14 +203,14 @@ class ModuleHandler(ChannelHandler):
         """Forget the session keys."""
         self.connection.close()
 
-    def _encode_response(self, call: NumberedRequest) -> bytes:
+    def _encode_response(self, call: RequestEnvelope) -> bytes:
         try:
             answer: Response = self._handle_call(call)
         except Refusal as refusal:
             answer = build_error_response(refusal)
         return encode_reply(call.number, answer)
 
-    def _handle_call(self, call: NumberedRequest) -> Response:
+    def _handle_call(self, call: RequestEnvelope) -> Response:
         if isinstance(call.request, Negotiate):
             return self.module.negotiate(call.request, self.connection.greeting)
         if isinstance(call.request, Attach):
@@ -220,9 +220,9 @@ class ModuleHandler(ChannelHandler):
 
     def _handle_frame(self, frame: Buffer) -> bytes:
         now = self.module.domain.clock.now()
-        _, plaintext = self.connection.open(frame, self.module.operators, now)
+        _, plaintext = self.connection.open_request(frame, self.module.operators, now)
         self.module.frames += 1
         items = decode_request_frame(plaintext).items
         self.module.items += len(items)
         outcomes = ResponseFrame(tuple([self.module.execute(item) for item in items]))
-        return self.connection.seal(encode_response_frame(outcomes))
+        return self.connection.seal_response(encode_response_frame(outcomes))

@@ -4,11 +4,11 @@ import json
 from collections.abc import Mapping
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
-from keystead.core.domain.genesis import verify_genesis
+from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, derive_operator_id
 from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.receipt import ReceiptSignature
+from keystead.core.keys.receipt import SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols.module_session.messages import ErrorResponse, ShreddingReceiptResponse, SignReceipt
 from keystead.errors import Refusal
@@ -98,7 +98,7 @@ def collect_receipt(domain: ModuleDomain, record: KeyRecord) -> bytes:
     for number, host in enumerate(domain.hosts):
         answer = request_receipt_signature(domain, record, number)
         assert isinstance(answer, ShreddingReceiptResponse), answer
-        signatures.append(ReceiptSignature(host.member.id, answer.signature))
+        signatures.append(SignatureOnShreddingReceipt(host.member.id, answer.signature))
         bodies.add(answer.body)
     (body,) = bodies
     return receipts.encode_receipt(body, signatures)
@@ -106,7 +106,7 @@ def collect_receipt(domain: ModuleDomain, record: KeyRecord) -> bytes:
 
 def verify_domain_states(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, DomainState]:
     """Return the domain states that these documents prove, by the hashes of their tokens."""
-    state = verify_genesis(genesis)
+    state = verify_genesis_document(genesis)
     at: bytes = state.domain
     found = {}
     for token in tokens:

@@ -16,7 +16,7 @@ from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.key_requests import build_key_requests
 from keystead.core.objects.requests import parse_s3_request
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.authentication import KmsRequestWithProof, S3AuthorizationSuccess, StorageRequest
+from keystead.core.protocols.authentication import AuthenticatedKmsRequest, S3AuthorizationSuccess, StorageRequest
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, key_arn, parse_arn
@@ -79,7 +79,7 @@ class FakeKms:
         self.versions[arn] = 1
         return arn
 
-    async def execute(self, request: KmsRequestWithProof, _voucher: bytes, _region: Region) -> bytes:
+    async def execute(self, request: AuthenticatedKmsRequest, _voucher: bytes, _region: Region) -> bytes:
         """Handle a KMS request."""
         await asyncio.sleep(0.001)
         parameters = msgspec.json.decode(request.body)
@@ -125,7 +125,7 @@ class PermissiveAuthorizer:
         self.asked.append(request)
         parsed = parse_s3_request(request.method, request.path, request.query, request.headers, request.domain)
         proven = [
-            KmsRequestWithProof(key_request.action, key_request.body, b"", ACCOUNT)
+            AuthenticatedKmsRequest(key_request.action, key_request.body, b"", ACCOUNT)
             for key_request in build_key_requests(parsed, self._bucket, request.data_keys)
         ]
         return SimpleNamespace(request=S3AuthorizationSuccess(0, ACCOUNT, REGION, tuple(proven)), voucher=b"")

@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from random import Random
 
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, Suspension
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata, Suspension
 from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.keys.vault import (
     DataKeyPair,
+    EncryptedKeyMaterialToStore,
     ImportToken,
-    NewEncryptedKeyMaterial,
     PlaintextMaterial,
     SealedKeyMetadata,
     SuspendedMaterial,
@@ -108,7 +108,7 @@ class SimulatedVault:
         """Return bytes derived from the seed."""
         return bytearray(self._random.randbytes(size))
 
-    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> EncryptedKeyMaterialToStore:
         """Seal new material."""
         return self.seal_material(
             metadata,
@@ -139,19 +139,19 @@ class SimulatedVault:
 
     def seal_material(
         self, metadata: KeyMetadata, version: int, material: PlaintextMaterial
-    ) -> NewEncryptedKeyMaterial:
+    ) -> EncryptedKeyMaterialToStore:
         """Seal imported material."""
         self.materials.append(bytes(material.secret.view))
         change = self._seal_key_token(metadata, version, bytes(material.secret.view))
-        return NewEncryptedKeyMaterial(change, material.id, material.public_key)
+        return EncryptedKeyMaterialToStore(change, material.id, material.public_key)
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Seal pending material as a new version."""
-        return self._seal_key_token(key.metadata, version, self._open_material(key, PENDING_VERSION_NUMBER))
+        return self._seal_key_token(key.metadata, version, self._open_material(key, PENDING_KEY_VERSION_NUMBER))
 
-    def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
+    def suspend_key(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
         """Encrypt all material under a fresh key, and wrap that key for the owner."""
-        owner = wrapping.validate_suspension_public_key(public_key)
+        owner = wrapping.validate_owner_public_key(public_key)
         under, lock = wrapping.generate_suspension_key(public_key, self)
         tokens = []
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
@@ -229,11 +229,11 @@ class SimulatedVault:
     def require_format_level(self, level: int) -> None:
         """Permit every format level."""
 
-    def seal_metadata(self, written: bytes) -> SealedKeyMetadata:
+    def encrypt_metadata(self, written: bytes) -> SealedKeyMetadata:
         """Seal a head."""
         return SealedKeyMetadata(self.domain_key_id, self._seal(SealedContentType.KEY_HEAD, written, b""))
 
-    def open_metadata(self, sealed: bytes) -> bytes:
+    def decrypt_metadata(self, sealed: bytes) -> bytes:
         """Return the metadata, or raise RecordError."""
         return self._open(SealedContentType.KEY_HEAD, sealed, b"")
 

@@ -37,7 +37,7 @@ from keystead.host.config.schema import (
     CoordinatorConfiguration,
     CryptographyConfiguration,
     EventsConfiguration,
-    FetcherConfiguration,
+    IssuerKeyFetcherConfiguration,
     LinkConfiguration,
     MetricsConfiguration,
     ModuleConfiguration,
@@ -336,7 +336,7 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     mounted = re.findall(r"{name: ([\w-]+), mountPath: ([^,}]+)", container)
     found = build_configurations(replace(SETTINGS, issuer_hosts=("login.example.com",)))
     fetcher, authentication = found["fetcher"], found["authentication"]
-    assert isinstance(fetcher, FetcherConfiguration)
+    assert isinstance(fetcher, IssuerKeyFetcherConfiguration)
     assert isinstance(authentication, AuthenticationConfiguration)
     assert authentication.fetcher == fetcher.listen
     folder = str(PurePath(fetcher.listen.removeprefix("unix:")).parent)
@@ -357,7 +357,7 @@ def test_the_fetcher_gets_the_authorities_and_tokens_of_the_chart(
     directory = tmp_path / "configured"
     directory.mkdir()
 
-    def configure(authority: str, files: list[str], tokens: dict[str, str]) -> FetcherConfiguration:
+    def configure(authority: str, files: list[str], tokens: dict[str, str]) -> IssuerKeyFetcherConfiguration:
         settings = {
             "directory": str(directory),
             "authority": authority,
@@ -366,7 +366,7 @@ def test_the_fetcher_gets_the_authorities_and_tokens_of_the_chart(
         }
         monkeypatch.setenv("FETCHER_SETTINGS", json.dumps(settings))
         assert seed(tmp_path, pod="keystead-authentication-0").returncode == 0
-        return load(directory / "fetcher.toml", FetcherConfiguration)
+        return load(directory / "fetcher.toml", IssuerKeyFetcherConfiguration)
 
     assert configure("", [], {}) == original
     tokens = {"login.example": "/tokens/a", "[2001:db8::1]:6443": "/tokens/b"}

@@ -11,7 +11,7 @@ import pytest
 
 from keystead.host.config.production import (
     DOMAIN_DIRECTORY_OWNERSHIP,
-    REPOSITORY_DIRECTORY_OWNERSHIP,
+    KEY_REPOSITORY_OWNERSHIP,
     ProductionSettings,
     build_configurations,
     describe_state_directory,
@@ -24,8 +24,8 @@ from keystead.host.config.schema import (
     DatabaseConfiguration,
     DeviceConfiguration,
     EventsConfiguration,
-    FetcherConfiguration,
     IdentityConfiguration,
+    IssuerKeyFetcherConfiguration,
     KeyStoresConfiguration,
     KmipConfiguration,
     LinkConfiguration,
@@ -51,7 +51,7 @@ KINDS: dict[str, type[msgspec.Struct]] = {
     "storage": StorageConfiguration,
     "identity": IdentityConfiguration,
     "kmip": KmipConfiguration,
-    "fetcher": FetcherConfiguration,
+    "fetcher": IssuerKeyFetcherConfiguration,
     "keystores": KeyStoresConfiguration,
     "audit": AuditConfiguration,
     "events": EventsConfiguration,
@@ -345,7 +345,7 @@ def test_init_gives_files_to_the_users_of_the_units() -> None:
     tmpfiles = [
         line.split() for line in (UNIT_DIRECTORY / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"
     ]
-    for folder in (DOMAIN_DIRECTORY_OWNERSHIP, REPOSITORY_DIRECTORY_OWNERSHIP):
+    for folder in (DOMAIN_DIRECTORY_OWNERSHIP, KEY_REPOSITORY_OWNERSHIP):
         assert ["d", str(folder.path), f"0{folder.mode:o}", folder.user, folder.group, "-"] in tmpfiles
 
 

@@ -11,7 +11,7 @@ from typer.core import TyperGroup
 
 from keystead.admin.output.formatting import format_command as printed_command
 from keystead.cli.app import build_cli
-from keystead.host.endpoint import format_identity_service_enrollment_hint
+from keystead.host.endpoint import format_hint_to_add_identity_service
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
@@ -58,7 +58,7 @@ def test_every_documented_command_parses(page: Path) -> None:
     [
         printed_command("domain", "request", "remove-host", "--lost", "host-b", data=Path("data")),
         printed_command("domain", "status", data=Path("data")),
-        re.findall("keystead [^;]*", format_identity_service_enrollment_hint(Path("data")))[0],
+        re.findall("keystead [^;]*", format_hint_to_add_identity_service(Path("data")))[0],
     ],
 )
 def test_a_printed_command_has_its_data_directory_option_in_a_valid_position(printed: str) -> None:

@@ -13,7 +13,7 @@ from keystead.errors import Refusal
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
-from keystead.services.security_module.membership.tokens import open_domain_keys
+from keystead.services.security_module.membership.tokens import decrypt_domain_keys
 from keystead.services.security_module.state.store import ModuleIdentity
 
 Vector = dict[str, Any]
@@ -34,7 +34,7 @@ def test_each_genesis_has_its_outcome(vector: Vector) -> None:
     """A genesis signed by all operators and members is accepted, any other refused with the vector's error."""
     outcome = "ok"
     try:
-        genesis.verify_genesis(build_document(GENESES["genesis"], vector))
+        genesis.verify_genesis_document(build_document(GENESES["genesis"], vector))
     except Refusal as refusal:
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]
@@ -48,7 +48,7 @@ def test_each_change_request_has_its_outcome(vector: Vector) -> None:
     try:
         approved = change_request.APPROVED_REQUEST_CODEC.decode(bytes.fromhex(vector["approved"]))
         state = genesis.build_initial_state(body)
-        succession.verify_request(state, state.domain, approved, REQUESTS["now"])
+        succession.verify_change_request(state, state.domain, approved, REQUESTS["now"])
     except Refusal as refusal:
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]
@@ -60,10 +60,10 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
     token = build_document(TOKENS["token"], vector)
     outcome = "ok"
     try:
-        state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
+        state = genesis.verify_genesis_document(bytes.fromhex(TOKENS["genesis"]))
         successor = succession.verify_next_domain_token(state, state.domain, token, TOKENS["now"])
         recipient = make_module(vector["recipient"])
-        opened = open_domain_keys(successor, recipient.id, recipient.sealing)
+        opened = decrypt_domain_keys(successor, recipient.id, recipient.sealing)
         assert {key.hex(): secret.view.hex() for key, secret in opened.items()} == TOKENS["domain_keys"]
     except Refusal as refusal:
         outcome = type(refusal).__name__
@@ -72,7 +72,7 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
 
 def test_the_promises_of_the_vectors_suffice() -> None:
     """Both members have promised the token."""
-    state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
+    state = genesis.verify_genesis_document(bytes.fromhex(TOKENS["genesis"]))
     successor = succession.verify_next_domain_token(state, state.domain, bytes.fromhex(TOKENS["token"]), TOKENS["now"])
     promises = map(bytes.fromhex, TOKENS["promises"].values())
     require_promises_to_install_domain_token(state, state.domain, successor, promises)

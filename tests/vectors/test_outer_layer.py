@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.tokens.ciphertext_blob import KeyStoreCiphertextBlob, KeyStoreEncryptionLayer, decode_any_blob
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore, KeyStoreCiphertextBlob, decode_any_blob
 from keystead.errors import FormatError
 
 VECTORS: list[dict[str, Any]] = json.loads(
@@ -20,7 +20,7 @@ def test_each_vector_has_its_outcome(vector: dict[str, Any]) -> None:
     encoded = bytes.fromhex(vector["blob"])
     try:
         blob = decode_any_blob(encoded)
-        layer = KeyStoreEncryptionLayer.decode(blob.layer) if isinstance(blob, KeyStoreCiphertextBlob) else None
+        layer = CiphertextFromKeyStore.decode(blob.layer) if isinstance(blob, KeyStoreCiphertextBlob) else None
     except FormatError:
         layer = None
     if vector["outcome"] == "FormatError":

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.errors import OperatorError
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import RootSecretsUnderPassphrase
+from keystead.services.security_module.state.root_slot import PassphraseProtectedRootSecrets
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 FILE = Path(__file__).parents[2] / "spec" / "vectors" / "passphrase-slot.json"
@@ -21,7 +21,7 @@ def test_vector(name: str) -> None:
     randomness = SeededRandomness(1, "slot")
     disk = MemoryDisk(randomness)
     disk.write("passphrase-slot-1", bytes.fromhex(vector["file"]))
-    slot = RootSecretsUnderPassphrase(disk, randomness, Secret.from_buffer(bytearray.fromhex(vector["passphrase"])))
+    slot = PassphraseProtectedRootSecrets(disk, randomness, Secret.from_buffer(bytearray.fromhex(vector["passphrase"])))
     if vector["outcome"] != "ok":
         with pytest.raises(OperatorError):
             slot.load_secrets()

@@ -17,7 +17,7 @@ VECTOR_DIRECTORY = Path(__file__).parent.parent.parent / "spec" / "vectors"
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "service": authentication.decode_message_to_authentication_service,
     "front end": authentication.decode_message_to_front_end,
-    "other service": authentication.decode_message_to_peer_service,
+    "other service": authentication.decode_message_from_other_host,
     "storage service": authentication.decode_message_to_storage_service,
     "key store service": authentication.decode_message_to_key_store_service,
     "coordinator": REQUEST_CODEC.decode,

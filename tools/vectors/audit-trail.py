@@ -12,8 +12,8 @@ from keystead.core.audit.blocks import (
     DIGEST_BYTES,
     INITIAL_CHAIN_DIGEST,
     MAC_TAG_BYTES,
-    AccountHashChainHeadsBlock,
     Block,
+    HashChainCheckpoint,
     ModuleAuditFileHeader,
     RecordBlock,
     SignatureBlock,
@@ -98,12 +98,12 @@ def _generate_version_2() -> dict[str, Any]:
     begun = replace(begun, version=2)
     first = (
         begun,
-        accounts.build_chain_heads_block_if_due() or AccountHashChainHeadsBlock(0, {}),
+        accounts.build_checkpoint_if_due() or HashChainCheckpoint(0, {}),
         accounts.build_block(used),
     )
     accounts.commit_block(0)
     ends, then = (
-        accounts.build_chain_heads_block_if_due() or AccountHashChainHeadsBlock(0, {}),
+        accounts.build_checkpoint_if_due() or HashChainCheckpoint(0, {}),
         accounts.build_block(other),
     )
     next_part = replace(begun, part=2, uses=len(used.uses), previous=_last_digest(_write_audit_file(first)))
@@ -118,7 +118,7 @@ def _generate_version_2() -> dict[str, Any]:
         "vectors": [
             vector("version 2", "ok", ends, then, uses=count, signed=0),
             vector("version 2 without a list of accounts", "ok", then, uses=count, signed=0),
-            vector("a list without an account", "FormatError", AccountHashChainHeadsBlock(0, {}), then),
+            vector("a list without an account", "FormatError", HashChainCheckpoint(0, {}), then),
             vector("uses that do not continue those before", "FormatError", ends, then, then),
             vector("a block of version 1 in version 2", "FormatError", ends, other),
             _make_vector(

@@ -12,10 +12,10 @@ from keystead.core.protocols.authentication import (
     IdentityStoreResponse,
     IdentityStoreSyncRequest,
     IdentityStoreUpdateRequest,
-    KeyStoreRegistryKeysRequest,
-    KeyStoreRegistryKeysResponse,
     KmipRequest,
     KmipRequestBatch,
+    RegistryEncryptionKeysRequest,
+    RegistryEncryptionKeysResponse,
     RequestDenial,
     ResealBucketRecordsRequest,
     ResealBucketRecordsResponse,
@@ -38,8 +38,8 @@ _REGISTER_REQUEST = IdentityStoreUpdateRequest(
 )
 _DIFFERING_REQUEST = IdentityStoreSyncRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
 _REGISTER = IdentityStoreResponse(_INTRODUCTION.operator, b"sealed register", b"sealed key")
-_KEYS_REQUEST = KeyStoreRegistryKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
-_KEYS = KeyStoreRegistryKeysResponse(_INTRODUCTION.operator, b"sealed keys")
+_KEYS_REQUEST = RegistryEncryptionKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
+_KEYS = RegistryEncryptionKeysResponse(_INTRODUCTION.operator, b"sealed keys")
 _VERDICTS = AuthenticationResultBatch(
     7,
     (b"token", b""),

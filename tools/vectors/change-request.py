@@ -12,7 +12,7 @@ from keystead.core.domain.change_request import (
     OperatorSignature,
     RemoveOperator,
 )
-from keystead.core.domain.quorum import KeyRotationQuorumRule, OperatorThreshold, QuorumRules, RequestKind
+from keystead.core.domain.quorum import OperatorThreshold, QuorumRules, RequestKind, RuleForRequestKind
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.identifiers import OperatorId
 from keystead.primitives.hpke import RecipientKey
@@ -55,7 +55,7 @@ _BODY = genesis.encode_body(
     operators=[_OPERATORS[name] for name in ("ada", "ben", "cleo", "front-end")],
     rules=QuorumRules(
         OperatorThreshold(2, _GOVERNORS),
-        (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, _GOVERNORS)),),
+        (RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, _GOVERNORS)),),
     ),
 )
 _DOMAIN = genesis.compute_domain_id(_BODY)

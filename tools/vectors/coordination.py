@@ -11,7 +11,7 @@ from keystead.core.protocols.coordination import (
     DomainStatusRequest,
     ErrorResponse,
     InstallDomainTokenRequest,
-    InstalledVersion,
+    InstalledDomainVersion,
     ModuleStatus,
     WaitForDomainVersionRequest,
 )
@@ -44,7 +44,7 @@ def generate() -> list[Vector]:
             REQUEST_CODEC.encode(AbandonDomainTokenRequest(b"approved")),
         ),
         _make_vector("ok: accepted", "operator", "ok", RESPONSE_CODEC.encode(AcceptedResponse(4))),
-        _make_vector("ok: installed", "operator", "ok", RESPONSE_CODEC.encode(InstalledVersion(4, _HASH))),
+        _make_vector("ok: installed", "operator", "ok", RESPONSE_CODEC.encode(InstalledDomainVersion(4, _HASH))),
         _make_vector(
             "ok: denied",
             "operator",

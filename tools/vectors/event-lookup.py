@@ -8,8 +8,8 @@ from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.blocks import (
     HEAD_OF_EMPTY_HASH_CHAIN,
     AuditRecord,
+    GroupedRecordBlock,
     RecordBlock,
-    RecordsByAccountBlock,
     encode_audited_claims,
 )
 from keystead.core.protocols.event_lookup import (
@@ -105,7 +105,7 @@ def _make_response(action: str = "Encrypt") -> AuditTrailEvents:
             RecordBlock(_NOW - 1000 + number, (encode_audited_claims(caller),), (_KEY,), (use,))
         )
         accounts.commit_block(0)
-        uses += block.accounts if isinstance(block, RecordsByAccountBlock) else ()
+        uses += block.accounts if isinstance(block, GroupedRecordBlock) else ()
     stated = SignedAuditChainHead(_MODULE, _NOW, _ACCOUNT, accounts.get_chain_head(_ACCOUNT), 0)
     return AuditTrailEvents(
         _MODULE,

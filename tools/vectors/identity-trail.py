@@ -15,8 +15,8 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     IdentityAuditEvent,
-    build_host_event,
-    build_identity_block,
+    build_audit_block_from_events,
+    build_event_for_local_action,
 )
 from keystead.core.audit.writing import OperatorKeySigner
 from keystead.core.domain.state import Permission
@@ -38,14 +38,14 @@ _ROOT: Final = f"arn:aws:iam::{_ACCOUNT}:root"
 def generate() -> dict[str, Any]:
     """Return the trail, and a vector for each valid or invalid case."""
     made = replace(
-        build_host_event(bytes(15) + b"\1", "ada", "principal-put", _SERVICE.operator.id),
+        build_event_for_local_action(bytes(15) + b"\1", "ada", "principal-put", _SERVICE.operator.id),
         concerned={IDENTITY_STORE_RESOURCE: {"generation": "2", "sha256": "00" * 32}, _ROLE: {"change": "created"}},
     )
     root = CallerClaims(_ROOT, _ACCOUNT, "us-east-1", "iam:DeleteRole", _SERVICE.operator.id, {})
     refused = IdentityAuditEvent(bytes(15) + b"\2", root, {_ROLE: {}}, "DeleteConflict")
-    first, digest = _write_audit_file(_make_header(), build_identity_block([made], FIXED_NOW_MS))
+    first, digest = _write_audit_file(_make_header(), build_audit_block_from_events([made], FIXED_NOW_MS))
     begun = replace(_make_header(), part=2, uses=1, previous=digest)
-    second, _ = _write_audit_file(begun, build_identity_block([refused], FIXED_NOW_MS + 1000))
+    second, _ = _write_audit_file(begun, build_audit_block_from_events([refused], FIXED_NOW_MS + 1000))
     module = ModuleAuditFileHeader(1, begun.ed25519, bytes(1952), 2, 1, digest)
     signature = SignatureBlock(bytes(64))
 

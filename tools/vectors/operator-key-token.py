@@ -4,7 +4,7 @@ from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.sealing import seal
 from keystead.services.security_module.requests.sessions import (
-    SessionClaims,
+    SessionTokenClaims,
     build_associated_data,
     encode_session_token_plaintext,
 )
@@ -14,7 +14,7 @@ _DOMAIN_KEY = derive_bytes("operator key token domain key", 32)
 _DOMAIN_KEY_ID = DomainKeyId(derive_bytes("operator key token domain key id", 16))
 _DOMAIN = DomainId(derive_bytes("operator key token domain", 32))
 _SESSION_KEY = derive_bytes("session key", 32)
-_CLAIMS = SessionClaims(OperatorId(derive_bytes("operator", 16)), 1_790_000_000_000, 1_790_000_600_000)
+_CLAIMS = SessionTokenClaims(OperatorId(derive_bytes("operator", 16)), 1_790_000_000_000, 1_790_000_600_000)
 _MIN_SEALED_BYTES = 2 + 16 + 16 + 48
 
 

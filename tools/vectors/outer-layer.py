@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from keystead.core.tokens.ciphertext_blob import KeyStoreCiphertextBlob, KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore, KeyStoreCiphertextBlob
 from keystead.identifiers import KeyId
 
 Vector = dict[str, Any]
@@ -12,8 +12,8 @@ _PARTS = {"vector": bytes(range(12)), "tag": bytes(range(16)), "ciphertext": byt
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    layer = KeyStoreEncryptionLayer(**_PARTS).encode()
-    about = KeyStoreEncryptionLayer(**_PARTS, metadata=bytes(range(20))).encode()
+    layer = CiphertextFromKeyStore(**_PARTS).encode()
+    about = CiphertextFromKeyStore(**_PARTS, metadata=bytes(range(20))).encode()
     blob = KeyStoreCiphertextBlob(_KEY, 1, layer).encode()
     return [
         _make_vector("ok", "ok", blob),

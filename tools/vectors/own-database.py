@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
+from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.database_hosts import SimulatedHost
 from tests.simulators.simulated_host import SeededRandomness
@@ -16,7 +16,7 @@ def generate() -> dict[str, str]:
     certificates = json.loads(_FIXTURE.read_text())
     host = SimulatedHost("host-a", coordinator=OperatorKey.generate(SeededRandomness(0, "coordinator"), ""))
     encoded = host.make_signed_introduction(**{name: text.encode() for name, text in certificates.items()})
-    introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
+    introduction = DATABASE_HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     return {
         "coordinator": host.coordinator.public_key.to_line(),
         "domain": introduction.domain.hex(),

@@ -6,9 +6,9 @@ from keystead.core.protocols.root_escrow import (
     MAX_SEALED_SECRETS_BYTES,
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    EscrowReadyResponse,
     FetchSecretsRequest,
     FetchSecretsResponse,
+    ReadyToStoreSecretsResponse,
     StoreSecretsRequest,
 )
 from keystead.primitives.hpke import PUBLIC_KEY_BYTES
@@ -22,7 +22,7 @@ def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
     keep, ready = (
         REQUEST_CODEC.encode(StoreSecretsRequest(_SLOT, b"sealed")),
-        RESPONSE_CODEC.encode(EscrowReadyResponse(_KEY)),
+        RESPONSE_CODEC.encode(ReadyToStoreSecretsResponse(_KEY)),
     )
     return [
         _make_vector("ok: keep", "keeper", "ok", keep),

@@ -9,9 +9,9 @@ from keystead.core.protocols.coordination import (
     DomainKeyUsageCounts,
     RotationAction,
     RotationCommand,
-    RotationCommandRequest,
     RotationStatus,
     RotationStatusRequest,
+    SignedRotationCommand,
 )
 from keystead.identifiers import DomainId, OperatorId
 
@@ -43,7 +43,7 @@ _STATUS = RotationStatus(
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
     written = ROTATION_COMMAND_CODEC.encode(_ORDER)
-    request = REQUEST_CODEC.encode(RotationCommandRequest(written, OperatorId(bytes(16)), b"signature"))
+    request = REQUEST_CODEC.encode(SignedRotationCommand(written, OperatorId(bytes(16)), b"signature"))
     status = RESPONSE_CODEC.encode(_STATUS)
     return [
         _make_vector("ok: order", "signature", "ok", written),

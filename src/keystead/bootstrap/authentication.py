@@ -11,8 +11,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.bootstrap import identity_usage
-from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
-from keystead.bootstrap.identity_trail import open_identity_trail, open_trail_for_archiver
+from keystead.bootstrap.identity_store_disk import DiskWithIdentityStoreCache, StoreFileCache
+from keystead.bootstrap.identity_trail import open_authentication_audit_trail, open_trail_for_archiver
 from keystead.bootstrap.issuer_keys import create_key_refresher, list_metrics_for_issuer_keys
 from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
@@ -21,7 +21,7 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import metrics
-from keystead.core.audit.identity_events import build_host_event
+from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
@@ -34,7 +34,7 @@ from keystead.services.authentication import joining
 from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.changes import lock_for_change
-from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
+from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.server import CachingMacKeyProvider, ClientConnection
@@ -63,7 +63,7 @@ def serve(config_path: Path) -> int:
     identity = service_config.load_operator_identity(configuration.operator_key)
     domains = service_config.load_pinned_domains(configuration.regions)
     domain_directory = Path(configuration.regions[0].domain_directory)
-    with open_identity_trail(Path(configuration.directory), identity.key, domain_directory) as trail:
+    with open_authentication_audit_trail(Path(configuration.directory), identity.key, domain_directory) as trail:
         run_event_loop(_serve(config_path, configuration, identity, domains, trail, process_number))
     return 0
 
@@ -115,14 +115,14 @@ class _AuthenticationProcess:
         self._vouching = CachingMacKeyProvider(self._sessions)
 
         directory = Path(configuration.directory)
-        self._file_cache, self._snapshots = StoreFileCache(directory), SnapshotCache()
-        disk = IdentityStoreDisk(self._file_cache)
+        self._file_cache, self._snapshots = StoreFileCache(directory), IdentityStoreCache()
+        disk = DiskWithIdentityStoreCache(self._file_cache)
         self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_file_version)
         self._sharing = IdentityStoreSynchronizer(
             self._credentials,
             disk,
             log.create_throttled_logger("register_not_shared"),
-            _create_domain_change_recorder(trail).record_merge,
+            _create_domain_change_recorder(trail).record_identity_store_merge,
         )
         self._archived_trail = open_trail_for_archiver(
             directory, identity.key, Path(configuration.regions[0].domain_directory)
@@ -180,9 +180,9 @@ class _AuthenticationProcess:
                 task.cancel()
         await self._last_use_store.synchronize_file()
 
-    def _create_module_sessions(self) -> dict[Region, connected_modules.ModuleSessionWithoutRequests]:
+    def _create_module_sessions(self) -> dict[Region, connected_modules.ControlOnlyModuleSession]:
         return {
-            Region(region.region): connected_modules.ModuleSessionWithoutRequests(
+            Region(region.region): connected_modules.ControlOnlyModuleSession(
                 self._network,
                 (*region.modules, *region.remote_modules),
                 self._identity,
@@ -198,7 +198,7 @@ class _AuthenticationProcess:
         return StorageAuthorizer(
             self._credentials,
             self._authenticator.signature_verifier,
-            lambda: self._credentials.contents_without_identities.bucket_keys,
+            lambda: self._credentials.keys_and_settings.bucket_keys,
             [region.region for region in self._configuration.regions],
             self._randomness,
             self._configuration.longest_presigned_url,
@@ -215,7 +215,7 @@ class _AuthenticationProcess:
             self._trail,
             self._randomness,
             partial(identity_usage.log_failed_request, self._log),
-            limiter=identity_usage.build_request_limiter(self._configuration, self._clock),
+            limiter=identity_usage.build_sts_and_iam_rate_limiter(self._configuration, self._clock),
             last_uses=self._authenticator.last_uses,
         )
 
@@ -239,7 +239,7 @@ class _AuthenticationProcess:
         )
 
     def _lock_identity_store(self, recorder: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
-        disk = IdentityStoreDisk(self._file_cache)  # each lock needs its own handle
+        disk = DiskWithIdentityStoreCache(self._file_cache)  # each lock needs its own handle
         return lock_for_change(disk, SystemRandomness(), self._configuration.register, recorder, self._snapshots)
 
     def _create_background_tasks(self) -> Iterator[Coroutine[object, object, object]]:
@@ -312,7 +312,7 @@ class _AuthenticationProcess:
 
 def _create_peer_clients(
     config_path: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
-) -> joining.PeerClients:
+) -> joining.ConnectionsToOtherHosts:
     """Return clients for other hosts' authentication services, whose addresses are reread from ``config_path``."""
 
     def read_addresses() -> list[str]:
@@ -321,7 +321,7 @@ def _create_peer_clients(
     def create_client(address: str) -> IdentityStoreClient:
         return IdentityStoreClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
 
-    return joining.PeerClients(read_addresses, create_client)
+    return joining.ConnectionsToOtherHosts(read_addresses, create_client)
 
 
 def _create_domain_change_recorder(trail: IdentityAuditTrail) -> ChangeRecorder:
@@ -331,5 +331,6 @@ def _create_domain_change_recorder(trail: IdentityAuditTrail) -> ChangeRecorder:
     """
     request_id = RequestIdGenerator(SystemRandomness()).generate()
     return ChangeRecorder(
-        trail, build_host_event(request_id, service_names.AUTHENTICATION_SERVICE, "follow-domain", trail.operator)
+        trail,
+        build_event_for_local_action(request_id, service_names.AUTHENTICATION_SERVICE, "follow-domain", trail.operator),
     )

@@ -108,7 +108,7 @@ def build_rotation_components(
     """
     identity = load_operator_identity(configuration.operator_key)
     frame_client = ModuleBatchClient(
-        network, configuration.modules, identity, ledger.InstalledDomainView(coordinator.ledger), clock, randomness
+        network, configuration.modules, identity, ledger.CurrentDomainState(coordinator.ledger), clock, randomness
     )
     rotations = SqlRotationRepository(database)
     reader = SqlKeysToRewrapReader(database)
@@ -116,7 +116,7 @@ def build_rotation_components(
     rotator = Rotator(
         coordinator,
         RotationRepositories(
-            rotations=rotations, remaining_keys=reader, fence=key_writer.SqlDomainKeyWriteControl(database)
+            rotations=rotations, remaining_keys=reader, fence=key_writer.SqlWriteFenceForDomainKeys(database)
         ),
         rewrapper,
         AutomaticChangeSubmitter(identity, coordinator, frame_client, clock, randomness),
@@ -127,7 +127,7 @@ def build_rotation_components(
             retirement_delay_ms=configuration.rotation_settle * 1000,
         ),
     )
-    coordinator.check_installable = rotator.check_installation
+    coordinator.check_installable = rotator.check_domain_change_is_safe
     handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapper, rotations, frame_client)
     return DomainKeyRotationComponents(handler=handler, frame_client=frame_client, rotator=rotator)
 
@@ -210,7 +210,7 @@ async def _build_monitoring_report(
 async def _is_operator_of_domain(configuration: CoordinatorConfiguration, database: Database) -> bool:
     disk = HostDisk(Path(configuration.domain_directory), public=True)
     documents = domain_directory.DomainDirectory(disk, DomainId(bytes.fromhex(configuration.domain)))
-    return await domain_rollback.is_operator_listed(
+    return await domain_rollback.is_operator_in_domain(
         load_operator_identity(configuration.operator_key).operator, documents, database
     )
 
@@ -235,8 +235,8 @@ async def _run_as_leader(
     )
 
     async def check_installation(entry: ledger.DomainTokenInstallation) -> None:
-        await journal.reject_domain_change_after_data_loss(entry.successor.request.change)
-        await rotation.rotator.check_installation(entry)
+        await journal.reject_change_if_data_was_lost(entry.successor.request.change)
+        await rotation.rotator.check_domain_change_is_safe(entry)
 
     coordinator.check_installable = check_installation
     async with asyncio.TaskGroup() as tasks:
@@ -262,7 +262,7 @@ async def _resume_coordinator(
     disk = HostDisk(Path(configuration.domain_directory), public=True)
     documents = domain_directory.DomainTokenFiles(disk)
     tokens = domain_tokens.SqlTokenRepository(database)
-    fence = key_writer.SqlDomainKeyWriteControl(database)
+    fence = key_writer.SqlWriteFenceForDomainKeys(database)
     coordinator = Coordinator(_load_domain_token_chain(configuration, disk), tokens, fence, documents, clock, log.info)
     try:
         await rebuilding.rebuild_repository(
@@ -373,7 +373,7 @@ async def _wait_for_end_of_leadership(
 
     A rollback is detected when domain versions that were stored earlier are missing from the database.
     """
-    lease_lost = tasks.create_task(lease.renew_until_lost())
+    lease_lost = tasks.create_task(lease.keep_renewing_lease())
     rolled_back = tasks.create_task(domain_rollback.watch_for_database_rollback(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
     if rolled_back.done():

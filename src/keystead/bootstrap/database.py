@@ -12,7 +12,7 @@ from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
-from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
+from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError, Refusal
 from keystead.host import service_names
@@ -50,7 +50,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     disk, group_may_connect = HostDisk(folders.own), configuration.group_may_connect
     introduction = disk.read(OWN_ADDRESS_AND_CERTIFICATES_FILE) or b""
     try:
-        own = HOST_ANNOUNCEMENT_CODEC.decode(introduction)
+        own = DATABASE_HOST_ANNOUNCEMENT_CODEC.decode(introduction)
     except FormatError:
         raise OperatorError(
             f"{folders.own / OWN_ADDRESS_AND_CERTIFICATES_FILE} is missing or damaged",
@@ -58,7 +58,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         ) from None
     network = UnixNetwork(group_may_connect=group_may_connect)
     agent = Agent(own, folders, disk, HostDisk(folders.public, public=True), network, log)
-    domain = _DomainFiles(configuration, own.domain.hex(), log)
+    domain = _LocalDomainView(configuration, own.domain.hex(), log)
     connection_options = f"host={folders.sockets}&port={POSTGRESQL_PORT}&sslmode=disable&target_session_attrs=any"
     server = PostgresqlDatabase(f"postgresql://{SUPERUSER}@/postgres?{connection_options}")
     repository = PostgresqlDatabase(f"postgresql://{SUPERUSER}@/keystead?{connection_options}&search_path=pg_catalog")
@@ -76,14 +76,14 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         asyncio.TaskGroup() as tasks,
     ):
         loops = (
-            agent.run(domain.read_state, domain.list_other_database_agents, domain.can_query_other_hosts),
+            agent.run(domain.read_state, domain.list_other_database_agents, domain.do_all_hosts_support_queries),
             agent.maintain_users(PrivilegeManager(repository)),
             agent.terminate_untrusted_sessions(server),
-            agent.run_stalled_primary_failover(server),
+            agent.fail_over_when_primary_stalls(server),
             agent.remove_expired_data_directories(clock, reader),
             agent.monitor.watch_servers(agent.list_hosts),
             agent.monitor.watch_disks(
-                lambda: domain.list_other_database_agents() if domain.can_query_other_hosts() else {}
+                lambda: domain.list_other_database_agents() if domain.do_all_hosts_support_queries() else {}
             ),
         )
         running = [tasks.create_task(loop) for loop in loops]
@@ -95,7 +95,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     await listener.close()
 
 
-class _DomainFiles:
+class _LocalDomainView:
     """Reads this host's domain files. They may not exist yet, because the first host starts its database first."""
 
     def __init__(self, configuration: DatabaseConfiguration, domain: str, log: ServiceLog) -> None:
@@ -115,7 +115,7 @@ class _DomainFiles:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
 
-    def can_query_other_hosts(self) -> bool:
+    def do_all_hosts_support_queries(self) -> bool:
         """Return whether every host's database agent is new enough to answer queries, such as for its disk usage.
 
         This is known from the format level, which is raised only after all hosts have been upgraded.

@@ -48,7 +48,7 @@ async def _serve(configuration: DeviceConfiguration) -> None:
     followed_domain = None
     if configuration.domain_keys:
         device.get_public_key()  # creating the key pair takes seconds
-        followed_domain = domain.DomainTracker(partial(_load_current_domain, configuration, []))
+        followed_domain = domain.DomainMembershipTracker(partial(_load_current_domain, configuration, []))
     clock = HostClock()
     log = ServiceLog("device", clock)
 

@@ -8,13 +8,13 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
-from keystead.host.config.schema import FetcherConfiguration
+from keystead.host.config.schema import IssuerKeyFetcherConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.tls import create_client_context
 from keystead.services.fetcher.issuers import IssuerClient, normalize_host
-from keystead.services.fetcher.server import KeySetServer
+from keystead.services.fetcher.server import JwksDownloadServer
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
@@ -24,7 +24,7 @@ _DOCUMENTATION_HINT: Final = "see docs/how-to/web-identity.md"
 def serve(config: Path) -> int:
     """Run the fetcher until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    configuration = load(config, FetcherConfiguration)
+    configuration = load(config, IssuerKeyFetcherConfiguration)
     for host in configuration.bearer_token_files:
         if normalize_host(host) not in map(normalize_host, configuration.hosts):
             raise OperatorError(
@@ -35,18 +35,18 @@ def serve(config: Path) -> int:
     return 0
 
 
-async def _serve(configuration: FetcherConfiguration, tls: ssl.SSLContext) -> None:
+async def _serve(configuration: IssuerKeyFetcherConfiguration, tls: ssl.SSLContext) -> None:
     clock = HostClock()
     log = ServiceLog("fetcher", clock)
     issuers = IssuerClient(configuration.hosts, tls, clock.monotonic, configuration.bearer_token_files)
     report = log.create_throttled_logger("keys_not_fetched")
-    fetcher = KeySetServer(issuers.fetch_key_set, report, clock)
+    fetcher = JwksDownloadServer(issuers.fetch_key_set, report, clock)
 
     def log_failure(error: Exception) -> None:
         report(type(error).__name__)
 
     async def monitoring_report() -> MonitoringReport:
-        return MonitoringReport(fetcher.problem, ())
+        return MonitoringReport(fetcher.recent_failures, ())
 
     group = configuration.group_may_connect
     async with serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group):

@@ -19,7 +19,7 @@ from keystead.bootstrap.runtime.served_region import (
     ServedRegion,
     WorkerProcessSettings,
     build_components_for_region,
-    require_readable_repository,
+    require_readable_key_repository,
 )
 from keystead.bootstrap.runtime.tracing import build_traced_application
 from keystead.core import metrics
@@ -46,7 +46,7 @@ from keystead.services.frontend.bound_keys import KeyStateReporter
 from keystead.services.frontend.clock_comparison import ClockMonitor
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.ports import PostAuthorizationStage
-from keystead.services.frontend.replicator import RegionDatabaseAndModules, Replicator
+from keystead.services.frontend.replicator import ReplicationEndpoint, Replicator
 from keystead.services.frontend.request_meter import RequestMetrics
 from keystead.services.frontend.stages.count_events import CountEventsStage
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
@@ -164,7 +164,7 @@ class _FrontEnd:
         regions, max_keys = self._configuration.regions, self._configuration.most_keys
         domains = service_config.load_pinned_domains(regions)
         for region in regions:
-            asyncio.run(require_readable_repository(region.repository))
+            asyncio.run(require_readable_key_repository(region.repository))
         # A lone front end process picks its preferred module at random, so that many single-process pods spread their
         # load over the modules.
         sharing = SINGLE_WORKER_SETTINGS if shared is None else WorkerProcessSettings(self._number - 1, shared.stamps)
@@ -187,7 +187,7 @@ class _FrontEnd:
 
     def _build_replicator(self) -> Replicator:
         access = {
-            region.region: RegionDatabaseAndModules(region.reader, region.writer, region.pool, region.cache.invalidate)
+            region.region: ReplicationEndpoint(region.reader, region.writer, region.pool, region.cache.invalidate)
             for region in self._regions
         }
         return Replicator(access, self._log.create_throttled_logger("replication_failed"))
@@ -206,7 +206,7 @@ class _FrontEnd:
             return KmsApplication(
                 wrap(self._authentication),
                 admission,
-                {region: execution.copy_with_decorated_dependencies(wrap) for region, execution in executions.items()},
+                {region: execution.copy_with_tracing(wrap) for region, execution in executions.items()},
                 self._health,
                 request_ids,
                 self._log.log_internal_error,
@@ -223,7 +223,7 @@ class _FrontEnd:
     def _apply_configuration(self, configuration: schema.CryptographyConfiguration) -> None:
         """Switch to the service addresses in a reloaded configuration, leaving out hosts whose clocks are wrong."""
         self._clocks.set_hosts(configuration.clocks, configuration.link)
-        usable = other_hosts.exclude_hosts(configuration, self._clocks.find_outliers())
+        usable = other_hosts.exclude_hosts_from_configuration(configuration, self._clocks.find_outliers())
         self._use_modules(usable)
         self._authentication.set_addresses(*_choose_authentication_services(usable, self._number))
         self._events.update_event_reader_addresses(configuration)

@@ -19,7 +19,7 @@ from keystead.host.listener import load_certificate, open_listener, require_tls_
 from keystead.persistence.domain_directory import poll_for_new_domain_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.identity.application import HTTP_REJECTIONS, IdentityApplication
+from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import HttpServer
@@ -53,7 +53,11 @@ def serve(config_path: Path) -> int:
             client, is_listed, clock, RequestIdGenerator(SystemRandomness()), configuration.names
         )
         server = HttpServer(
-            application, clock, None if certificate is None else certificate.context, _HTTP_LIMITS, HTTP_REJECTIONS
+            application,
+            clock,
+            None if certificate is None else certificate.context,
+            _HTTP_LIMITS,
+            RESPONSES_TO_INVALID_HTTP,
         )
 
         async def build_monitoring_report() -> MonitoringReport:
@@ -66,7 +70,7 @@ def serve(config_path: Path) -> int:
             ]
             samples += [
                 *server.collect_samples(),
-                metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(len(configuration.names)),
+                metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(len(configuration.names)),
             ]
             if certificate is not None:
                 samples.append(metrics.CERTIFICATE_EXPIRY_METRIC.sample(certificate.read_expiry_time()))

@@ -51,7 +51,7 @@ class StoreFileCache:
             return file.read(FINGERPRINT_BYTES)
 
 
-class IdentityStoreDisk(HostDisk):
+class DiskWithIdentityStoreCache(HostDisk):
     """A handle of the directory, with its own lock and a shared cache of the identity store's file."""
 
     def __init__(self, cache: StoreFileCache) -> None:

@@ -5,16 +5,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from keystead.core.domain.state import derive_operator_id
-from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL
+from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.audit_trail import AuditTrailViewForArchiver, IdentityAuditTrail
+from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 
 
-def format_trail_directory_name(operator: OperatorId) -> str:
+def format_audit_trail_directory_name(operator: OperatorId) -> str:
     """Return the directory name for an authentication service's audit trail.
 
     ``operator`` is the ID of the key with which the service signs the trail.
@@ -23,13 +23,15 @@ def format_trail_directory_name(operator: OperatorId) -> str:
 
 
 @contextmanager
-def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityAuditTrail]:
+def open_authentication_audit_trail(
+    directory: Path, key: OperatorKey, domain_directory: Path
+) -> Iterator[IdentityAuditTrail]:
     """Open the authentication service's audit trail, to be signed with ``key``.
 
     Each signing key has its own audit trail below ``directory``. The format level, which limits the record formats that
     the trail may use, is read from ``domain_directory``.
     """
-    trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public_key))
+    trail_directory = directory / format_audit_trail_directory_name(derive_operator_id(key.public_key))
     log = HostLog(trail_directory)
     try:
         yield IdentityAuditTrail(
@@ -43,18 +45,18 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
         log.close_without_truncating()
 
 
-def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> AuditTrailViewForArchiver:
+def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableAuditTrail:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
     The trail appears empty until the format level, read from ``domain_directory``, is high enough for it.
     """
     trail_directory, domain_disk = (
-        directory / format_trail_directory_name(derive_operator_id(key.public_key)),
+        directory / format_audit_trail_directory_name(derive_operator_id(key.public_key)),
         HostDisk(domain_directory, public=True),
     )
-    return AuditTrailViewForArchiver(
+    return ArchivableAuditTrail(
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,
-        lambda: read_data_format_level(domain_disk) >= SEALING_KEYS_MIN_FORMAT_LEVEL,
+        lambda: read_data_format_level(domain_disk) >= MIN_FORMAT_LEVEL_FOR_SEALING_KEYS,
     )

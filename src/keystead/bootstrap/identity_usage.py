@@ -29,7 +29,7 @@ def build_last_use_store(
     )
 
 
-def build_request_limiter(configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
+def build_sts_and_iam_rate_limiter(configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
     """Return the rate limiter for STS and IAM requests; raises UsageError for an invalid quota."""
     return RequestLimiter(compute_sts_and_iam_rate_limits(configuration.request_quotas), clock.monotonic)
 

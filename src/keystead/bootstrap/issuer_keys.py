@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 
 from msgspec.structs import replace
 
-from keystead.core.audit.identity_events import build_host_event
+from keystead.core.audit.identity_events import build_event_for_local_action
 from keystead.core.identities import fetch_report
 from keystead.core.identities.issuers import IssuerKey, apply_fetched_keys
 from keystead.core.metrics import Sample
@@ -40,7 +40,7 @@ def create_key_refresher(
         return None
 
     def store_keys(url: str, keys: tuple[IssuerKey, ...]) -> None:
-        event = build_host_event(
+        event = build_event_for_local_action(
             RequestIdGenerator(SystemRandomness()).generate(),
             service_names.AUTHENTICATION_SERVICE,
             "fetch-keys",
@@ -51,7 +51,7 @@ def create_key_refresher(
             locked.save_new_version(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
     refresher = IssuerKeyRefresher(
-        lambda: credentials.contents_without_identities.issuers,
+        lambda: credentials.keys_and_settings.issuers,
         lambda url: fetch_key_set(network, address, url),
         lambda url, keys: asyncio.to_thread(store_keys, url, keys),
         report,
@@ -67,7 +67,7 @@ def list_metrics_for_issuer_keys(
     if refresher is not None:
         yield from refresher.list_download_problems()
         return
-    yield fetch_report.DOWNLOADS_DISABLED_METRIC_SAMPLE
-    for issuer in credentials.contents_without_identities.issuers:
+    yield fetch_report.KEY_DOWNLOADS_DISABLED_REPORT
+    for issuer in credentials.keys_and_settings.issuers:
         if issuer.is_fetched and not issuer.keys:  # otherwise another host may be fetching them
-            yield fetch_report.build_issuer_status_metric(fetch_report.CANNOT_DOWNLOAD_METRIC_NAME, issuer.url)
+            yield fetch_report.build_issuer_status_metric(fetch_report.ISSUER_WITHOUT_FETCHER_METRIC_NAME, issuer.url)

@@ -36,7 +36,7 @@ from keystead.services.key_stores.proxy import XksBackend
 from keystead.services.key_stores.reconciliation import Reconciler
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
-from keystead.transport.clients.registry_keys_client import RegistryEncryptionKeyFetcher
+from keystead.transport.clients.registry_keys_client import KeyFetcherForKeyStoreRegistry
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
@@ -100,8 +100,8 @@ async def _serve_while_holding_lease(
         acquire_task.cancel()
         if not stopped.done():
             acquire_task.result()
-            registry = await sharing.open_shared_registry(disk, lease, fetch_keys, randomness)
-            shutdown = asyncio.create_task(_wait_for_stop_or_lease_loss(stopped, lease.renew_until_lost()))
+            registry = await sharing.load_shared_key_store_registry(disk, lease, fetch_keys, randomness)
+            shutdown = asyncio.create_task(_wait_for_stop_or_lease_loss(stopped, lease.keep_renewing_lease()))
             await _serve_key_stores(configuration, domain, registry, fetch_keys, shutdown, sample_sources)
     finally:
         await lease.close()
@@ -112,7 +112,7 @@ def _create_encryption_key_fetcher(
 ) -> sharing.KeyFetcher:
     """Return a function that fetches the key store registry's encryption keys from the authentication service."""
     key = load_operator_identity(configuration.signing_key).key
-    client = RegistryEncryptionKeyFetcher(
+    client = KeyFetcherForKeyStoreRegistry(
         UnixNetwork(), configuration.authentication, key, lambda: domain.state, SystemRandomness()
     )
 
@@ -125,7 +125,7 @@ def _create_encryption_key_fetcher(
 
 async def _acquire_lease(lease: LeaseGuardedDatabase, file: SealedFile, fetch_keys: sharing.KeyFetcher) -> None:
     log = ServiceLog("keystores", system.HostClock())
-    await sharing.wait_until_readable(
+    await sharing.wait_until_registry_is_readable(
         file, lease, fetch_keys, log.create_throttled_logger("key_stores_not_opened", "warning")
     )
     await lease.acquire()
@@ -164,7 +164,7 @@ async def _serve_key_stores(
         log.log_throttled("error", "end_of_key_unfinished", key=key, reason=reason)
 
     reconciliation = Reconciler(registry, backings, clock, log_unfinished_destruction)
-    rate = request_quotas.compute_shared_rate(configuration.request_quotas, KEY_STORE_REQUESTS_QUOTA)
+    rate = request_quotas.compute_rate_of_shared_quota(configuration.request_quotas, KEY_STORE_REQUESTS_QUOTA)
     handler = RequestHandler(registry, administration, reconciliation, backings, lambda: domain.state, clock, key, rate)
     sample_sources.append(handler.collect_samples)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
-from keystead.bootstrap.runtime.served_region import build_components_for_region, require_readable_repository
+from keystead.bootstrap.runtime.served_region import build_components_for_region, require_readable_key_repository
 from keystead.core import metrics
 from keystead.core.ports import Network
 from keystead.core.protocols.authentication import KmipRequestBatch
@@ -41,7 +41,7 @@ def serve(config: Path) -> int:
     clock, randomness, network = system.HostClock(), SystemRandomness(), UnixNetwork()
     log = ServiceLog("kmip", clock)
     domains = service_config.load_pinned_domains(configuration.regions)
-    asyncio.run(require_readable_repository(configuration.regions[0].repository))
+    asyncio.run(require_readable_key_repository(configuration.regions[0].repository))
     region = build_components_for_region(
         configuration.regions[0], domains, identity, network, clock, randomness, configuration.most_keys
     )

@@ -84,7 +84,9 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
             _reject_exposed_root_secret_sockets(current)
             server.offers = current.offers
             if current.front_ends and not readiness_listeners:
-                readiness_listeners.append(await network.listen(current.front_ends, readiness.accept))
+                readiness_listeners.append(
+                    await network.listen(current.front_ends, readiness.accept_front_end_connection)
+                )
             await peers.set_peers(
                 {PeerAddress(peer.name, *parse_tcp_address(peer.address)): peer.services for peer in current.peers},
                 tasks,

@@ -29,7 +29,7 @@ async def _serve(config: Path, configuration: MetricsConfiguration) -> None:
             for name, first in services.items()
             for number, address in enumerate(unix.list_worker_addresses(first), start=1)
         }
-        return await monitoring.read_reports(unix.UnixNetwork(), processes)
+        return await monitoring.read_reports_from_processes(unix.UnixNetwork(), processes)
 
     async def monitoring_report() -> MonitoringReport:
         return MonitoringReport("", ())

@@ -23,7 +23,7 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_trusted_key, watch_partner_domains
-from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
+from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text, to_utf8
@@ -43,7 +43,7 @@ from keystead.services.security_module.state import memory_slot, module_file, st
 from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
-from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, BackgroundWorker, RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, KeyGenerationThread, RsaKeyPool
 from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
 
@@ -104,7 +104,7 @@ async def _serve(
         state_store = store.open_state_store(slot, disk, randomness)
         log = HostLog(Path(configuration.directory) / AUDIT_DIRECTORY)
         host = OperatingSystemInterfaces(clock, randomness, log, _request_shutdown)
-        rsa_keys = RsaKeyPool(BackgroundWorker(), BackgroundWorker(ON_DEMAND_THREAD_NICENESS))
+        rsa_keys = RsaKeyPool(KeyGenerationThread(), KeyGenerationThread(ON_DEMAND_THREAD_NICENESS))
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()
         started = partial(
@@ -184,7 +184,7 @@ def _request_shutdown() -> None:
 def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> RecipientVerifier:
     """Return a verifier of attestation documents that trusts these root certificates; raises OperatorError."""
     if not files:
-        return UnconfiguredAttestationVerifier()
+        return RejectAllAttestationVerifier()
     # Imported only when needed, because the X.509 library takes 10 ms to load.
     from keystead.primitives.certificates import load_root_certificates  # noqa: PLC0415
     from keystead.services.security_module.attestation import AttestationVerifier  # noqa: PLC0415
@@ -308,7 +308,7 @@ async def _open_root_secret_in_memory(
     slot = memory_slot.RootSecretsInMemory(
         _load_or_create_root_secret_id(disk, randomness),
         module_file.read_generation(disk),
-        partial(module_file.can_open, disk),
+        partial(module_file.can_decrypt_state_file, disk),
         randomness,
     )
     escrows = partial(_find_sockets_of_other_modules, configuration.keepers, configuration.keeper)

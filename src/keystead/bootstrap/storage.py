@@ -19,7 +19,7 @@ from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_
 from keystead.bootstrap.runtime.served_region import (
     ServedRegion,
     build_components_for_region,
-    require_readable_repository,
+    require_readable_key_repository,
 )
 from keystead.core import metrics
 from keystead.core.ports import Clock
@@ -36,7 +36,7 @@ from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.application import StorageApplication
 from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.key_writer import CoordinatorBackedKeyWriter
+from keystead.services.storage.key_writer import KeyCreationWaiter
 from keystead.services.storage.module_key_service import SecurityModuleKmsClient
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.record_renewal import BucketRecordReencryptor, RenewRecords
@@ -93,7 +93,7 @@ def serve(config: Path) -> int:
     )
     domains = service_config.load_pinned_domains(configuration.regions)
     for region in configuration.regions:
-        asyncio.run(require_readable_repository(region.repository))
+        asyncio.run(require_readable_key_repository(region.repository))
     regions = [
         build_components_for_region(region, domains, identity, network, clock, randomness)
         for region in configuration.regions
@@ -105,7 +105,9 @@ def serve(config: Path) -> int:
         clock,
         randomness,
         configuration.domain_name,
-        partial(_read_lowest_format_level, [SqlDataFormatLevelRepository(region.database) for region in regions]),
+        partial(
+            _read_lowest_format_level_of_regions, [SqlDataFormatLevelRepository(region.database) for region in regions]
+        ),
         log.log_internal_error,
     )
     renew = partial(reencrypt_bucket_records, network, configuration.authentication, identity)
@@ -149,15 +151,13 @@ def _create_key_service(
 ) -> SecurityModuleKmsClient:
     admission = AdmissionController(clock, request_quotas.compute_rates(configuration.request_quotas, 1))
     executions = {
-        served.region: served.build_request_executor(
-            admission, randomness, writer=CoordinatorBackedKeyWriter(served.reader)
-        )
+        served.region: served.build_request_executor(admission, randomness, writer=KeyCreationWaiter(served.reader))
         for served in regions
     }
     return SecurityModuleKmsClient(admission, executions)
 
 
-async def _read_lowest_format_level(repositories: Sequence[SqlDataFormatLevelRepository]) -> int:
+async def _read_lowest_format_level_of_regions(repositories: Sequence[SqlDataFormatLevelRepository]) -> int:
     """Return the lowest format level of all regions."""
     return min([await repository.read_data_format_level() for repository in repositories])
 

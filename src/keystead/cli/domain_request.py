@@ -121,12 +121,12 @@ def add_module(
     ] = False,
 ) -> None:
     """Add a security module. You must check the fingerprint shown against the log on the module's host."""
-    from keystead.admin.domain.requests import request_member_addition
+    from keystead.admin.domain.requests import create_request_to_add_module
     from keystead.core.domain.state import MemberRole
 
     source, request_options = context.obj
     role = MemberRole.RECOVERY if offline else MemberRole.ACTIVE
-    raise typer.Exit(request_member_addition(source, name, address, role, request_options))
+    raise typer.Exit(create_request_to_add_module(source, name, address, role, request_options))
 
 
 @app.command("add-host")
@@ -231,16 +231,16 @@ def change_rules(
 
 
 @app.command("change-parameters")
-def change_parameters(
+def set_minimum_retirement_period(
     context: typer.Context,
     retirement: Annotated[str, typer.Option(help="Minimum time between retiring and dropping a domain key.")],
 ) -> None:
     """Set the minimum time between retiring a domain key and destroying it."""
     from keystead.admin.output.formatting import parse_duration
-    from keystead.core.domain.change_request import ChangeParameters
+    from keystead.core.domain.change_request import ReplaceDomainSettings
     from keystead.core.domain.state import DomainSettings
 
-    change = ChangeParameters(DomainSettings(retirement_ms=parse_duration(retirement)))
+    change = ReplaceDomainSettings(DomainSettings(retirement_ms=parse_duration(retirement)))
     _request_change(context, lambda *_: change)
 
 
@@ -259,7 +259,7 @@ def set_module_or_operator_attributes(
 
 
 @app.command("demand-attributes")
-def require_attributes(
+def set_attributes_required_to_join(
     context: typer.Context,
     of: Annotated[
         ModulesOrOperators,
@@ -268,9 +268,9 @@ def require_attributes(
     attributes: AttributesArgument = None,
 ) -> None:
     """Set the attributes that modules or operators must have to join the domain. Replaces the current set."""
-    from keystead.admin.domain.changes import build_change_to_require_attributes
+    from keystead.admin.domain.changes import build_change_to_required_attributes
 
-    _request_change(context, lambda state, _: build_change_to_require_attributes(state, of.value, attributes or []))
+    _request_change(context, lambda state, _: build_change_to_required_attributes(state, of.value, attributes or []))
 
 
 @app.command("drop-domain-key")
@@ -294,7 +294,7 @@ def drop_domain_key(
 
 
 @app.command("renew-holder")
-def renew_sealing_key(context: typer.Context, address: ModuleAddressArgument) -> None:
+def renew_sealing_key_of_member(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
     from keystead.core.domain.change_request import RenewSealingKey
 
@@ -302,7 +302,7 @@ def renew_sealing_key(context: typer.Context, address: ModuleAddressArgument) ->
 
 
 @app.command("record-destruction")
-def record_sealing_key_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
+def mark_sealing_keys_as_destroyed(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Make a removed module destroy the private key that decrypts domain keys, and record its signed confirmation."""
     from keystead.core.domain.change_request import MarkSealingKeysDestroyed
 

@@ -15,7 +15,7 @@ from keystead.errors import UsageError
 from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, DeploymentLayout
 from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS, KMIP_PORT
 from keystead.host.config.service_table import TlsServerSettings
-from keystead.host.cores import ALL_CORES, MIN_INITIAL_MODULES
+from keystead.host.cores import ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 DEFAULT_PORT: Final = 7600
@@ -222,9 +222,9 @@ def set_core_count(
     as_json: JsonOption = False,
 ) -> None:
     """Set the number of cores for front ends and authentication services. Takes effect when they restart."""
-    from keystead.admin.provision.host_cores import set_cores
+    from keystead.admin.provision.host_cores import set_cpu_core_count
 
-    raise typer.Exit(set_cores(root, number or ALL_CORES, as_json=as_json))
+    raise typer.Exit(set_cpu_core_count(root, number or ALL_CORES, as_json=as_json))
 
 
 def up(  # noqa: PLR0913, options of a command
@@ -474,7 +474,9 @@ def init(  # noqa: PLR0913, options of a command
         name=name,
         address=address or "",
         modules=modules
-        or DEPLOYMENT_TARGETS[layout].choose_module_count(len(device or ()), cores or ALL_CORES, MIN_INITIAL_MODULES),
+        or DEPLOYMENT_TARGETS[layout].choose_module_count(
+            len(device or ()), cores or ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
+        ),
         cores=cores or ALL_CORES,
         strict=strict,
         database=select_database_url(database, is_own=own_database),

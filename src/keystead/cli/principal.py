@@ -22,7 +22,7 @@ class KeyPurpose(StrEnum):
     KEY_STORES = "key-stores"
 
 
-class RemovableField(StrEnum):
+class ClearablePrincipalSetting(StrEnum):
     """A field that ``keystead principal update --remove`` can clear."""
 
     POLICIES = "policies"
@@ -121,7 +121,7 @@ def update(  # noqa: PLR0913, options of a command
         int | None, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
     ] = None,
     remove: Annotated[
-        list[RemovableField] | None,
+        list[ClearablePrincipalSetting] | None,
         typer.Option(help="A setting to remove before the other options apply. Can be repeated."),
     ] = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -266,9 +266,9 @@ def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOp
 
     Also lists statements that Keystead evaluated differently before 0.4, which does not affect the exit status.
     """
-    from keystead.admin.iam.principals import check_principals
+    from keystead.admin.iam.principals import check_stored_policies
 
-    raise typer.Exit(check_principals(data, as_json=as_json))
+    raise typer.Exit(check_stored_policies(data, as_json=as_json))
 
 
 @app.command("replace-keys")

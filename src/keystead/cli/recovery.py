@@ -72,7 +72,7 @@ def propose_sealing_key(
 
 
 @app.command("attest")
-def confirm_sealing_key_destruction(
+def destroy_old_sealing_keys(
     medium: MediumArgument,
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

@@ -10,7 +10,7 @@ from keystead.errors import FormatError
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, derive_key_material, seal, unseal
 
-STREAM_KEY_BYTES: Final = 32
+BACKUP_ENCRYPTION_KEY_BYTES: Final = 32
 MAX_SEGMENT_BYTES: Final = 128 * 1024 * 1024
 EMPTY_JOURNAL_CHECKPOINT: Final = Checkpoint(0, 0, b"")
 """The checkpoint that the first entry of a journal follows."""

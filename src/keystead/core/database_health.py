@@ -113,14 +113,14 @@ def _classify_standby(name: str, status: ServerStatus | None, primary: ServerSta
     return "standby" if modes and lag_bytes < MAX_STANDBY_LAG_BYTES else "behind"
 
 
-def find_host_by_server_state(standings: Mapping[str, Standing], standing: Standing) -> str | None:
+def find_any_host_in_state(standings: Mapping[str, Standing], standing: Standing) -> str | None:
     """Return a host whose server is in this state, if there is one."""
     return next((name for name, found in standings.items() if found == standing), None)
 
 
 def should_switch_primary(host: str, standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
     """Return whether to switch the primary: this host's disk is full, and the synchronous standby has enough space."""
-    successor = find_host_by_server_state(standings, "synchronous")
+    successor = find_any_host_in_state(standings, "synchronous")
     if standings.get(host) != "primary" or successor is None or host not in disks:
         return False
     # Requiring twice the minimum keeps two hosts with similarly full disks from switching the primary back and forth.

@@ -76,7 +76,12 @@ def accept_host_announcement(
     """Verify the signed announcement of the database host ``name``, and return that host; raises a Refusal."""
     introduction = verify_database_host_announcement(encoded, name, state)
     link = next(
-        (operator for operator in state.get_operators_with(Permission.LINK).values() if operator.name == name), None
+        (
+            operator
+            for operator in state.get_operators_with_permission(Permission.LINK).values()
+            if operator.name == name
+        ),
+        None,
     )
     if link is None:
         raise NotPermitted(f"the domain has no host named {name}")

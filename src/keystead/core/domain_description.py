@@ -72,7 +72,7 @@ def describe_hosts(state: DomainState, others: Mapping[str, HostClockReport | No
 
     If exactly one host is missing from the responses, it is assumed to be the local host.
     """
-    names = sorted(operator.name for operator in state.get_operators_with(Permission.LINK).values())
+    names = sorted(operator.name for operator in state.get_operators_with_permission(Permission.LINK).values())
     default_status: extension.HostStatus = "SERVING" if len(set(names) - others.keys()) == 1 else "UNKNOWN"
     return [
         extension.HostOfDomain(name=name, status=_get_host_status(others[name]) if name in others else default_status)

@@ -14,7 +14,7 @@ MAX_SUPPORTED_FORMAT_LEVEL: Final = 4
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
 """The Keystead version that introduced each format level."""
-_FIRST_SCHEMA_REVISION_BY_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010"}
+_FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010"}
 """The first database schema revision of each format level above the oldest."""
 
 
@@ -24,7 +24,7 @@ def get_level_of_schema_revision(revision: str) -> int:
     To get the format level of a database, pass the oldest schema revision that the database is still compatible with.
     """
     return max(
-        (level for level, first in _FIRST_SCHEMA_REVISION_BY_LEVEL.items() if first <= revision),
+        (level for level, first in _FIRST_DB_REVISION_BY_FORMAT_LEVEL.items() if first <= revision),
         default=MIN_SUPPORTED_FORMAT_LEVEL,
     )
 
@@ -34,7 +34,7 @@ def get_first_schema_revision(level: int) -> str:
 
     ``level`` must be greater than ``MIN_SUPPORTED_FORMAT_LEVEL``.
     """
-    return _FIRST_SCHEMA_REVISION_BY_LEVEL[level]
+    return _FIRST_DB_REVISION_BY_FORMAT_LEVEL[level]
 
 
 def get_last_schema_revision(level: int) -> str | None:
@@ -42,19 +42,19 @@ def get_last_schema_revision(level: int) -> str | None:
 
     Returns None for the newest level, because further revisions may still be added to it.
     """
-    following = _FIRST_SCHEMA_REVISION_BY_LEVEL.get(level + 1)
+    following = _FIRST_DB_REVISION_BY_FORMAT_LEVEL.get(level + 1)
     return None if following is None else f"{int(following) - 1:04}"
 
 
-CLIENT_NONCE_RANDOM_PART_BYTES: Final = 12
+RANDOM_BYTES_IN_CONNECTION_NONCE: Final = 12
 """Number of random bytes in a connection's nonce. The remaining bytes report the newest format level that the client
 can read.
 """
-_NONCE_MAGIC_BYTES: Final = b"ksl"
+_FORMAT_LEVEL_PREFIX_IN_NONCE: Final = b"ksl"
 """Precedes the format level in a client's nonce, to tell it apart from the random nonce of version 0.1.0."""
 
 
-def build_nonce_advertising_formats(random_bytes: bytes) -> bytes:
+def build_nonce_with_format_level(random_bytes: bytes) -> bytes:
     """Build the nonce that a client sends when it connects to a security module.
 
     The nonce ends with the newest format level (version of the data formats) that the client can read. ``random_bytes``
@@ -63,7 +63,7 @@ def build_nonce_advertising_formats(random_bytes: bytes) -> bytes:
     Embedding the level keeps older modules working: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3
     uses the same technique (RFC 8446, section 4.1.3).
     """
-    return random_bytes + _NONCE_MAGIC_BYTES + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
+    return random_bytes + _FORMAT_LEVEL_PREFIX_IN_NONCE + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
 
 
 def parse_advertised_format_level(nonce: bytes) -> int:
@@ -71,7 +71,11 @@ def parse_advertised_format_level(nonce: bytes) -> int:
 
     The client advertises this level in the last bytes of the nonce that it sends when it connects.
     """
-    return nonce[-1] if nonce[CLIENT_NONCE_RANDOM_PART_BYTES:-1] == _NONCE_MAGIC_BYTES else MIN_SUPPORTED_FORMAT_LEVEL
+    return (
+        nonce[-1]
+        if nonce[RANDOM_BYTES_IN_CONNECTION_NONCE:-1] == _FORMAT_LEVEL_PREFIX_IN_NONCE
+        else MIN_SUPPORTED_FORMAT_LEVEL
+    )
 
 
 class PermittedFormatLevel:

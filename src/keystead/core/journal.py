@@ -127,7 +127,7 @@ def find_affected_keys(content: bytes) -> frozenset[KeyId]:
             return frozenset()
 
 
-def count_items_fitting_batch(sizes: Iterable[int]) -> int:
+def compute_next_batch_length(sizes: Iterable[int]) -> int:
     """Return how many leading items fit into one batch, given their sizes in bytes."""
     count = total = 0
     for size in sizes:
@@ -141,6 +141,6 @@ def count_items_fitting_batch(sizes: Iterable[int]) -> int:
 def encode_rewrapped_key_changes(keys: Sequence[KeyChange]) -> Iterator[bytes]:
     """Yield the encoded changes for rewrapped keys, split so that each fits into an entry."""
     while keys:
-        count = count_items_fitting_batch(len(key.head) + sum(len(token.token) for token in key.tokens) for key in keys)
+        count = compute_next_batch_length(len(key.head) + sum(len(token.token) for token in key.tokens) for key in keys)
         yield CHANGE_CODEC.encode(KeysRewrappedEvent(tuple(keys[:count])))
         keys = keys[count:]

@@ -168,13 +168,13 @@ PENDING_DOMAIN_VERSION_METRIC: Final = _define_coordinator_metric(
 DOMAIN_CHANGE_OVERDUE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_delayed", "1 while an installation is delayed"
 )
-WAITING_FOR_MODULE_METRIC: Final = _define_coordinator_metric(
+MODULE_DELAYS_DOMAIN_CHANGE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_member_waited_for", "1 while an installation waits for this member", "member"
 )
 SECURITY_MODULE_REACHABLE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_member_reachable", "1 while the coordinator can reach this member", "member"
 )
-ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
+TAMPERED_KEY_RECORDS_METRIC: Final = _define_coordinator_metric(
     "gauge",
     "keystead_records_altered",
     "Requests that this member has rejected since it started because a key record was tampered with",
@@ -263,7 +263,7 @@ KMIP_CERTIFICATE_EXPIRY_METRIC: Final = _define_metric(
     "Earliest expiry among the registered certificates of a KMIP client, as Unix time",
     "client",
 )
-ACCEPTED_HOST_NAME_COUNT_METRIC: Final = _define_metric(
+IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = _define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",

@@ -15,7 +15,7 @@ REQUEST_ID_BYTES: Final = 16
 _IDS_PER_BATCH: Final = 256
 _RANDOM_BITS_MASK: Final = int("ffffffffffff0fff3fffffffffffffff" * _IDS_PER_BATCH, 16)
 _VERSION_AND_VARIANT_BITS: Final = int("00000000000040008000000000000000" * _IDS_PER_BATCH, 16)
-_UUID_GROUPS: Final = Struct("8s4s4s4s12s")
+_UUID_HEX_SPLITTER: Final = Struct("8s4s4s4s12s")
 """Splits hexadecimal digits into the hyphen-separated groups of a UUID."""
 
 
@@ -42,7 +42,7 @@ class RequestIdGenerator:
 
 def format_request_id(request_id: bytes) -> bytes:
     """Return the id as a UUID in text form."""
-    return b"-".join(_UUID_GROUPS.unpack(hexlify(request_id)))
+    return b"-".join(_UUID_HEX_SPLITTER.unpack(hexlify(request_id)))
 
 
 def derive_event_id(request_id: bytes) -> str:

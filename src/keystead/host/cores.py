@@ -13,9 +13,9 @@ from typing import Final
 
 ALL_CORES: Final = 0
 """The value of the ``cores`` setting that means all cores that the process may use."""
-MIN_INITIAL_MODULES: Final = 2
+MIN_MODULES_IN_NEW_DOMAIN: Final = 2
 """A new domain has at least two security modules, because a single one cannot restart without downtime."""
-_MAX_DEFAULT_MODULES: Final = 16
+_CAP_ON_DEFAULT_MODULE_COUNT: Final = 16
 """Limited because each module uses 33 MiB, and each additional one makes changes to the domain slower."""
 _CORES_PER_FRONT_END: Final = 2
 """The front end accounts for half of a request's CPU time (slightly more with TLS), so it gets half of the cores."""
@@ -32,9 +32,9 @@ def compute_authentication_service_count(cores: int) -> int:
     return max(1, ceil(cores / _CORES_PER_AUTHENTICATION_SERVICE))
 
 
-def compute_module_count(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
+def compute_module_count(cores: int, minimum: int = MIN_MODULES_IN_NEW_DOMAIN) -> int:
     """Return the number of security modules for a new host with this many cores: one per front end."""
-    return min(max(minimum, compute_front_end_count(cores)), _MAX_DEFAULT_MODULES)
+    return min(max(minimum, compute_front_end_count(cores)), _CAP_ON_DEFAULT_MODULE_COUNT)
 
 
 def resolve_core_count(cores: int) -> int:
@@ -53,9 +53,9 @@ def _read_cpu_quotas(root: Path) -> Iterator[float]:
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             if controllers == "":
-                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup", path, _read_v2_quota)
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup", path, _read_cgroup_v2_cpu_quota)
             elif "cpu" in controllers.split(","):
-                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup/cpu", path, _read_v1_quota)
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup/cpu", path, _read_cgroup_v1_cpu_quota)
 
 
 def _read_cgroup_hierarchy_quotas(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
@@ -66,13 +66,13 @@ def _read_cgroup_hierarchy_quotas(mounted: Path, path: str, read: Callable[[Path
             yield read(mounted / ancestor)
 
 
-def _read_v2_quota(group: Path) -> float:
+def _read_cgroup_v2_cpu_quota(group: Path) -> float:
     """Return the quota of a cgroup v2 group; raises ValueError if it is ``max``."""
     quota, period = (group / "cpu.max").read_text().split()
     return int(quota) / int(period)
 
 
-def _read_v1_quota(group: Path) -> float:
+def _read_cgroup_v1_cpu_quota(group: Path) -> float:
     """Return the quota of a cgroup v1 group; raises ValueError if it has none."""
     quota, period = (int((group / f"cpu.cfs_{name}_us").read_text()) for name in ("quota", "period"))
     if quota < 0:

@@ -36,7 +36,7 @@ OBJECT_STORE_DIRECTORY: Final = Path("object-store")
 """Directory of the embedded object store, in the first region's directory."""
 OBJECT_STORE_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "access-key"
 """File with two lines: the object store's access key ID and its secret."""
-OBJECT_STORE_READ_ONLY_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "read-only-access-key"
+OBJECT_STORE_READER_CREDENTIALS_FILE: Final = OBJECT_STORE_DIRECTORY / "read-only-access-key"
 """File in the same format with a read-only access key, for ``keystead objects decrypt``."""
 INSTALLATION_FILE: Final = Path("installation.toml")
 _LOCK_FILE: Final = "lock"
@@ -152,7 +152,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
             self.path.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
             require_own_directory(self.path)
             if not (self.path / INSTALLATION_FILE).exists():
-                self._list_leftovers()
+                self._list_files_left_by_interrupted_setup()
             self.path.chmod(_DIRECTORY_MODE)
         except OSError as error:
             raise OperatorError(
@@ -215,7 +215,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         """
         import shutil  # noqa: PLC0415 - loads three compression libraries, which no other start needs
 
-        remainder = self._list_leftovers()
+        remainder = self._list_files_left_by_interrupted_setup()
         self._write_initialization_marker("")
         fsync_directory(self.path)
         for name in sorted(remainder - {_INITIALIZATION_IN_PROGRESS_FILE}):
@@ -235,7 +235,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         """Durably replace the installation record."""
         HostDisk(self.path).write(str(INSTALLATION_FILE), dump(installation).encode())
 
-    def _list_leftovers(self) -> set[str]:
+    def _list_files_left_by_interrupted_setup(self) -> set[str]:
         """Return the names of the files that an interrupted initialization left behind.
 
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises

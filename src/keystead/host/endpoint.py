@@ -20,15 +20,15 @@ from keystead.host.system import HostDisk
 T = TypeVar("T", bound=msgspec.Struct)
 
 _ENDPOINT_FILE: Final = "endpoint.json"
-SHARED_UNIX_USER_MODE: Final = "one user (development)"
+SHARED_USER_ISOLATION: Final = "one user (development)"
 """The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
-SEPARATE_UNIX_USERS_MODE: Final = "one user for each role"
+SEPARATE_USERS_ISOLATION: Final = "one user for each role"
 """The isolation between services under systemd or in containers. Also stored, and in JSON output."""
 DOMAIN_MEMBERSHIP_HEALTH_COMPONENT: Final = "listed"
 """The entry in the identity service's health response that says whether the domain has authorized its key."""
 RESPONSE_TIMEOUT_SECONDS: Final = 8.0
 """Longer than the five seconds for which a front end tries to reach its database before reporting failure."""
-POLL_INTERVAL_SECONDS: Final = 0.02
+READINESS_POLL_INTERVAL_SECONDS: Final = 0.02
 
 
 class Endpoint(msgspec.Struct, frozen=True):
@@ -38,7 +38,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     region: str
     host: str = ""
     """The listen address, which can be used to reach the services from this host."""
-    isolation: str = SHARED_UNIX_USER_MODE
+    isolation: str = SHARED_USER_ISOLATION
     storage: str = ""
     """URL of the storage service; empty if there is none."""
     identity: str = ""
@@ -52,19 +52,19 @@ class RootCredentials(msgspec.Struct, frozen=True):
     secret_access_key: str
 
 
-def write_endpoint(data: Path, endpoint: Endpoint) -> None:
+def write_endpoint_file(data: Path, endpoint: Endpoint) -> None:
     """Record the host's endpoints in its data directory."""
     HostDisk(data / RUN_DIRECTORY).write(_ENDPOINT_FILE, msgspec.json.encode(endpoint))
 
 
 def is_production_directory(data: Path) -> bool:
     """Return whether systemd or a container runtime runs the services of a data directory."""
-    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint(
+    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint_file(
         data
-    ).isolation == SEPARATE_UNIX_USERS_MODE
+    ).isolation == SEPARATE_USERS_ISOLATION
 
 
-def reject_production_directory(data: Path) -> None:
+def require_development_data_directory(data: Path) -> None:
     """Raise ForbiddenError if a data directory belongs to a production host instead of ``keystead up``."""
     if is_production_directory(data):
         raise ForbiddenError(
@@ -78,7 +78,7 @@ def write_credentials(data: Path, credentials: RootCredentials) -> None:
     HostDisk(data).write(str(CREDENTIALS_FILE), msgspec.json.encode(credentials))
 
 
-def read_endpoint(data: Path) -> Endpoint:
+def read_endpoint_file(data: Path) -> Endpoint:
     """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory."""
     return _read_json_file(data / RUN_DIRECTORY / _ENDPOINT_FILE, data, Endpoint)
 
@@ -98,7 +98,7 @@ def should_store_credentials(data: Path) -> bool:
     return (data / CREDENTIALS_FILE).exists() or is_development_data_directory(data)
 
 
-def format_identity_service_enrollment_hint(data: Path) -> str:
+def format_hint_to_add_identity_service(data: Path) -> str:
     """Return a hint with the command that requests approval for the identity service's signing key."""
     key = data / f"{locate_operator_key(IDENTITY_SERVICE)}.pub"
     return (
@@ -115,7 +115,7 @@ def is_development_data_directory(data: Path) -> bool:
     """
     return (
         os.access(data / RUN_DIRECTORY / _ENDPOINT_FILE, os.R_OK)
-        and read_endpoint(data).isolation == SHARED_UNIX_USER_MODE
+        and read_endpoint_file(data).isolation == SHARED_USER_ISOLATION
     )
 
 
@@ -135,7 +135,7 @@ def build_client_environment(data: Path) -> dict[str, str]:
 
     The root user's access key is omitted if the directory does not store it.
     """
-    endpoint, credentials = read_endpoint(data), read_credentials(data)
+    endpoint, credentials = read_endpoint_file(data), read_credentials(data)
     environment = {
         "AWS_ENDPOINT_URL_KMS": endpoint.url,
         "AWS_ENDPOINT_URL_KEYSTEAD": endpoint.url,
@@ -180,7 +180,7 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
 async def wait_until_healthy(host: str, port: int, *, tls: bool) -> None:
     """Wait until ``GET /healthz`` returns 200."""
     while not await is_healthy(host, port, tls=tls):  # noqa: ASYNC110  # another process: there is no event to wait for
-        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        await asyncio.sleep(READINESS_POLL_INTERVAL_SECONDS)
 
 
 async def wait_for_identity_service(host: str, port: int, *, tls: bool) -> bool:
@@ -192,7 +192,7 @@ async def wait_for_identity_service(host: str, port: int, *, tls: bool) -> bool:
         components = await fetch_component_health(host, port, tls=tls)
         if components and (all(components.values()) or not components[DOMAIN_MEMBERSHIP_HEALTH_COMPONENT]):
             return components[DOMAIN_MEMBERSHIP_HEALTH_COMPONENT]
-        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        await asyncio.sleep(READINESS_POLL_INTERVAL_SECONDS)
 
 
 async def is_healthy(host: str, port: int, *, tls: bool) -> bool:

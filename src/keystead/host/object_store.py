@@ -27,15 +27,15 @@ from keystead.host.data_directory import (
     LOG_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     OBJECT_STORE_KEY_FILE,
-    OBJECT_STORE_READ_ONLY_KEY_FILE,
+    OBJECT_STORE_READER_CREDENTIALS_FILE,
 )
-from keystead.host.endpoint import POLL_INTERVAL_SECONDS, RESPONSE_TIMEOUT_SECONDS, fetch_raw_response
+from keystead.host.endpoint import READINESS_POLL_INTERVAL_SECONDS, RESPONSE_TIMEOUT_SECONDS, fetch_raw_response
 from keystead.host.listener import bind_listener
 from keystead.host.optional_packages import format_install_command
 from keystead.host.plan import ProcessSpec
 from keystead.host.seaweedfs_executable import SeaweedFsBuild, inspect_build, require_compatible_volumes
 from keystead.host.seaweedfs_volumes import trim_interrupted_writes
-from keystead.host.synchronous_files import is_synchronous, make_synchronous
+from keystead.host.synchronous_files import are_writes_synchronous, enable_synchronous_writes
 from keystead.host.system import HostDisk
 from keystead.primitives.certificates import create_self_signed
 
@@ -188,7 +188,7 @@ def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, 
     for directory in (_OBJECTS_DIRECTORY, _LOG_DIRECTORY):
         (OBJECT_STORE_DIRECTORY / directory).mkdir(mode=0o700, exist_ok=True)
     try:
-        make_synchronous(OBJECT_STORE_DIRECTORY / _OBJECTS_DIRECTORY)
+        enable_synchronous_writes(OBJECT_STORE_DIRECTORY / _OBJECTS_DIRECTORY)
         trim_interrupted_writes(OBJECT_STORE_DIRECTORY / _OBJECTS_DIRECTORY, build.offset_bytes)
     except OSError as error:
         raise OperatorError(
@@ -219,7 +219,7 @@ def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, 
 def check_durability() -> str:
     """Return a warning if the file system cannot write stored objects synchronously; otherwise an empty string."""
     directory = (OBJECT_STORE_DIRECTORY / _OBJECTS_DIRECTORY).absolute()
-    if is_synchronous(directory):
+    if are_writes_synchronous(directory):
         return ""
     return (
         f"a power cut can lose recently stored objects, because the file system of {directory} does not support "
@@ -242,7 +242,7 @@ async def wait_until_usable(ports: Sequence[int]) -> None:
         and b'"DataNodes":[{'
         in await fetch_raw_response(_LOOPBACK_ADDRESS, port["master.port"], "/dir/status", context)
     ):
-        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        await asyncio.sleep(READINESS_POLL_INTERVAL_SECONDS)
 
 
 async def is_s3_port_healthy(port: int) -> bool:
@@ -276,7 +276,7 @@ def _load_or_create_access_key(disk: HostDisk, file: Path, randomness: Randomnes
 def _render_s3_users_config(disk: HostDisk, randomness: Randomness) -> bytes:
     users = (
         ("storage", OBJECT_STORE_KEY_FILE, ["Admin"]),
-        ("reader", OBJECT_STORE_READ_ONLY_KEY_FILE, ["Read", "List"]),
+        ("reader", OBJECT_STORE_READER_CREDENTIALS_FILE, ["Read", "List"]),
     )
     identities = [
         {"name": name, "credentials": [_load_or_create_access_key(disk, file, randomness)], "actions": actions}

@@ -38,7 +38,7 @@ class ProcessSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Files outside the data directory that the process leaves behind when it is killed."""
 
 
-class StoragePlan(msgspec.Struct, frozen=True):
+class StorageStartupSettings(msgspec.Struct, frozen=True):
     """The ports of the storage service and of its embedded object store."""
 
     port: int
@@ -85,7 +85,7 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     """Names of further hosts whose link services are registered in the domain when it is created."""
     metrics_port: int | None = None
     """Port of the metrics exporter; None if there is none."""
-    storage: StoragePlan | None = None
+    storage: StorageStartupSettings | None = None
     """None if there is no storage service."""
     lists_storage: bool = False
     """Whether a new domain registers a separate operator key for the storage service."""

@@ -16,8 +16,8 @@ _VERSION_LINE_PATTERN: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\
 _OPTION_LINE_PATTERN: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
 _VERSION_DEPENDENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
 """Options that we pass, and that the oldest accepted version does not know."""
-_LARGE_INDEX_OFFSET_SIZE_BYTES: Final = 5
-_DEFAULT_INDEX_OFFSET_SIZE_BYTES: Final = 4
+_BYTES_PER_OFFSET_IN_LARGE_DISK_BUILD: Final = 5
+_BYTES_PER_OFFSET_IN_DEFAULT_BUILD: Final = 4
 _SUBPROCESS_TIMEOUT_SECONDS: Final = 60.0
 
 
@@ -26,7 +26,7 @@ class SeaweedFsBuild(msgspec.Struct, frozen=True):
 
     path: str
     version: tuple[int, int] = TESTED_VERSION
-    offset_bytes: int = _LARGE_INDEX_OFFSET_SIZE_BYTES
+    offset_bytes: int = _BYTES_PER_OFFSET_IN_LARGE_DISK_BUILD
     """Size of an offset in the index of a volume. It is chosen when the program is compiled."""
     unknown_options: tuple[str, ...] = ()
 
@@ -65,7 +65,7 @@ def inspect_build(path: Path) -> SeaweedFsBuild:
         if version >= TESTED_VERSION
         else _OPTION_LINE_PATTERN.findall(_run_weed(path, "server", "-h"))
     )
-    offset_bytes = _LARGE_INDEX_OFFSET_SIZE_BYTES if found[1] == "8000GB" else _DEFAULT_INDEX_OFFSET_SIZE_BYTES
+    offset_bytes = _BYTES_PER_OFFSET_IN_LARGE_DISK_BUILD if found[1] == "8000GB" else _BYTES_PER_OFFSET_IN_DEFAULT_BUILD
     return SeaweedFsBuild(
         str(path), version, offset_bytes, tuple([name for name in _VERSION_DEPENDENT_OPTIONS if name not in known])
     )
@@ -81,7 +81,7 @@ def require_compatible_volumes(build: SeaweedFsBuild, directory: Path) -> None:
         if offset_bytes not in (0, build.offset_bytes):
             needed = (
                 'the program of the storage extra, or another large_disk build: "weed version" shows 8000GB'
-                if offset_bytes == _LARGE_INDEX_OFFSET_SIZE_BYTES
+                if offset_bytes == _BYTES_PER_OFFSET_IN_LARGE_DISK_BUILD
                 else 'a build without large_disk: "weed version" shows 30GB'
             )
             raise ForbiddenError(

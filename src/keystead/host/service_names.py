@@ -17,7 +17,7 @@ from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory
 from keystead.host.system import HostDisk
 
-DEFAULT_MODULES: Final = ("module-1", "module-2")
+DEFAULT_MODULE_NAMES: Final = ("module-1", "module-2")
 """The modules of a data directory that has no module list file."""
 SECURITY_MODULE: Final = "module"
 COORDINATOR_SERVICE: Final = "coordinator"
@@ -51,7 +51,7 @@ def list_initial_modules(count: int) -> tuple[str, ...]:
     return tuple(f"module-{index}" for index in range(1, count + 1))
 
 
-def is_module(name: str) -> bool:
+def is_security_module_name(name: str) -> bool:
     """Return whether a service name is that of a security module."""
     return _MODULE_NAME_PATTERN.fullmatch(name) is not None
 
@@ -76,7 +76,7 @@ def locate_key_of_other_host(host: str) -> Path:
     return Path("hosts") / host / OPERATOR_KEY_FILE
 
 
-def locate_pinned_domain_id_file(module: str) -> Path:
+def locate_domain_id_file_of_module(module: str) -> Path:
     """Return the file with the ID of the only domain that a module may join."""
     return Path(module) / "pin"
 
@@ -119,7 +119,7 @@ def locate_operator_key(name: str) -> Path:
     return Path(name) / OPERATOR_KEY_FILE
 
 
-class ModuleList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SecurityModuleNames(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Names of the modules, oldest first."""
 
     names: list[str]
@@ -132,8 +132,8 @@ def read_module_list(data: Path) -> tuple[str, ...]:
     """
     path = data / MODULE_LIST_FILE
     if not path.exists():
-        return DEFAULT_MODULES
-    names = tuple(load(path, ModuleList).names)
+        return DEFAULT_MODULE_NAMES
+    names = tuple(load(path, SecurityModuleNames).names)
     if len(set(names)) < len(names) or any(_MODULE_NAME_PATTERN.fullmatch(name) is None for name in names):
         raise OperatorError(
             f"{path} lists an invalid or duplicate module name", "use names such as module-3, and list each only once"
@@ -143,7 +143,7 @@ def read_module_list(data: Path) -> tuple[str, ...]:
 
 def write_module_list(data: Path, names: Sequence[str]) -> None:
     """Write the names of the modules durably."""
-    HostDisk(data).write(MODULE_LIST_FILE, dump(ModuleList(list(names))).encode())
+    HostDisk(data).write(MODULE_LIST_FILE, dump(SecurityModuleNames(list(names))).encode())
 
 
 def choose_new_module_name(data: Path) -> str:

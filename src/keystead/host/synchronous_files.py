@@ -23,7 +23,7 @@ _INODE_FLAGS_STRUCT: Final = struct.Struct("i4x")
 _UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
 
 
-def make_synchronous(directory: Path) -> None:
+def enable_synchronous_writes(directory: Path) -> None:
     """Enable synchronous writes for a directory and all its contents, if the file system supports that.
 
     Files lack this attribute if an older version wrote them, or if they were copied here. Raises OSError.
@@ -31,12 +31,12 @@ def make_synchronous(directory: Path) -> None:
     for parent, _, names in os.walk(directory):
         for path in (Path(parent), *(Path(parent, name) for name in names)):
             with _open_descriptor(path) as descriptor:
-                _set_attribute(descriptor)
+                _set_sync_flag_on_inode(descriptor)
     with _open_descriptor(directory.parent) as descriptor:
         os.fsync(descriptor)  # the directory itself may be new
 
 
-def is_synchronous(directory: Path) -> bool:
+def are_writes_synchronous(directory: Path) -> bool:
     """Whether writes to a new file in the directory wait for the disk; raises OSError."""
     if os.statvfs(directory).f_flag & os.ST_SYNCHRONOUS:
         return True
@@ -45,7 +45,7 @@ def is_synchronous(directory: Path) -> bool:
         return bool(_read_flags(probe.fileno()) & _FS_SYNC_FL)
 
 
-def _set_attribute(descriptor: int) -> None:
+def _set_sync_flag_on_inode(descriptor: int) -> None:
     flags = _read_flags(descriptor)
     if not flags & _FS_SYNC_FL:
         with _ignore_not_supported_errors():

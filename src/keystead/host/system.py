@@ -182,7 +182,7 @@ class HostLog:
             newest = next(reversed(self._sizes), 0)
         while self._locate_file(newest + 1).exists():  # another process has begun it
             for number in filter(None, (newest, newest + 1)):
-                self._record_size(number, self._locate_file(number).stat().st_size)
+                self._update_cached_file_size(number, self._locate_file(number).stat().st_size)
             newest += 1
         return newest
 
@@ -210,7 +210,7 @@ class HostLog:
         self._number = number
         self._end = len(content)
         self._allocated = self._end + _PREALLOCATION_BYTES
-        self._record_size(number, self._allocated)
+        self._update_cached_file_size(number, self._allocated)
 
     def append(self, content: bytes) -> None:
         """Append to the current file, durably.
@@ -223,7 +223,7 @@ class HostLog:
             if end > self._allocated:
                 self._write_at_offset(bytes(end - self._allocated + _PREALLOCATION_BYTES), self._allocated)
                 self._allocated = end + _PREALLOCATION_BYTES
-                self._record_size(self._number, self._allocated)
+                self._update_cached_file_size(self._number, self._allocated)
             self._write_at_offset(content, self._end)
         except OSError as error:
             raise _build_audit_write_error(error) from None
@@ -242,7 +242,7 @@ class HostLog:
         if self._file >= 0:
             os.ftruncate(self._file, self._end)
             os.fsync(self._file)
-            self._record_size(self._number, self._end)
+            self._update_cached_file_size(self._number, self._end)
             self.close_without_truncating()
 
     def close_without_truncating(self) -> None:
@@ -276,7 +276,7 @@ class HostLog:
         except FileNotFoundError:
             return 0
 
-    def _record_size(self, number: int, size: int) -> None:
+    def _update_cached_file_size(self, number: int, size: int) -> None:
         self._total += size - self._sizes.get(number, 0)
         self._sizes[number] = size
 

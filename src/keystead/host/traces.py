@@ -22,7 +22,7 @@ def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
 
 def check_tracing_packages_installed(environment: Mapping[str, str]) -> str:
     """Return a warning if tracing is enabled but its packages are missing; otherwise an empty string."""
-    return describe_missing_packages() if is_tracing_enabled(environment) and not _is_installed() else ""
+    return describe_missing_packages() if is_tracing_enabled(environment) and not _is_opentelemetry_installed() else ""
 
 
 def describe_missing_packages() -> str:
@@ -33,7 +33,7 @@ def describe_missing_packages() -> str:
     )
 
 
-def _is_installed() -> bool:
+def _is_opentelemetry_installed() -> bool:
     try:
         return find_spec("opentelemetry.sdk") is not None and find_spec("opentelemetry.exporter.otlp") is not None
     except ModuleNotFoundError:  # the parent package is missing too

@@ -20,8 +20,8 @@ from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.module_session import work
 from keystead.core.protocols.module_session.work import (
-    BATCH_UNFINISHED_CODE,
     NOT_READY_ERROR_CODE,
+    PARTIAL_BATCH_STATUS_CODE,
     UNCONFIRMED_MATERIAL_ERROR_CODE,
     WorkItem,
     WorkItemResult,
@@ -29,7 +29,7 @@ from keystead.core.protocols.module_session.work import (
 )
 from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
-from keystead.key_requests.location import RecordLocator, RequestWithKeyRecords
+from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.transport.replies import ensure_task
@@ -118,7 +118,7 @@ class RequestExecutor:
 
     def __init__(
         self,
-        records: RecordLocator,
+        records: KeyRecordLoader,
         cache: RecordsCache,
         modules: KeyStoreRelay,
         writer: KeyWriter,
@@ -142,7 +142,7 @@ class RequestExecutor:
         self._overdue_writes: set[asyncio.Task[None]] = set()
         """Writes of last-use times that timed out and are still running. No new one starts until they finish."""
 
-    def copy_with_decorated_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
+    def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
         """Return a copy of this executor whose key loader, security module client and database writer are traced.
 
         ``wrap`` adds the tracing to each of them. The copy and the original share the per-account limit on waiting
@@ -188,18 +188,20 @@ class RequestExecutor:
                 outcome = await self._modules.relay_requests_to_key_store(located.item, voucher, outcome)
             if outcome.change is None:
                 is_done = _is_outcome_final(outcome, located) and (
-                    not _reports_change_as_done(admitted.operation, outcome)
+                    not _needs_durability_check(admitted.operation, outcome)
                     or await self._are_records_durable(admitted, located)
                 )
             else:
                 is_done = await self._write(admitted, outcome.change)
             if is_done:
-                is_first = outcome.code == BATCH_UNFINISHED_CODE and not done
+                is_first = outcome.code == PARTIAL_BATCH_STATUS_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
             located = (
-                await self._confirm_material(admitted) if outcome.code == UNCONFIRMED_MATERIAL_ERROR_CODE else None
+                await self._report_durable_keys_to_modules(admitted)
+                if outcome.code == UNCONFIRMED_MATERIAL_ERROR_CODE
+                else None
             )
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
@@ -213,7 +215,7 @@ class RequestExecutor:
         await ensure_task()
         return not located.item.keys or (await self._records.locate(admitted, durable=True)).item == located.item
 
-    async def _confirm_material(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
+    async def _report_durable_keys_to_modules(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
         """Tell the security modules that the request's key records are durable.
 
         The modules do not use new key material before that. This method first waits until a database failover can no
@@ -228,7 +230,7 @@ class RequestExecutor:
         """Execute the remaining parts of a batch, and return the combined results or the error that ended it."""
         parts = []
         done = 0
-        while outcome.code == BATCH_UNFINISHED_CODE:
+        while outcome.code == PARTIAL_BATCH_STATUS_CODE:
             parts.append(_batch_results_decoder.decode(outcome.body))
             done += len(parts[-1].items)
             outcome = (await self.execute(admitted, done)).outcome
@@ -333,7 +335,7 @@ def _skip_completed_part_of_batch(located: RequestWithKeyRecords, done: int) -> 
     return resume_batch(located.item, done) if done else located.item
 
 
-def _reports_change_as_done(operation: Operation, outcome: WorkItemResult) -> bool:
+def _needs_durability_check(operation: Operation, outcome: WorkItemResult) -> bool:
     """Whether a module reported success for a change, although it returned nothing to write.
 
     This happens when a retry finds that the change is already stored. If the first attempt's commit failed, a database
@@ -348,7 +350,7 @@ def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -
     An error is retried if an outdated cached key record could have caused it. This function is not called for responses
     that update the database.
     """
-    if outcome.replication_message or outcome.code == BATCH_UNFINISHED_CODE:
+    if outcome.replication_message or outcome.code == PARTIAL_BATCH_STATUS_CODE:
         return True
     if outcome.code in work.RETRYABLE_ERROR_CODES:
         return False

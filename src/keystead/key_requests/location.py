@@ -11,10 +11,10 @@ from keystead.core.operations import lookup as lookups
 from keystead.core.operations.lookup import (
     KeyLookup,
     KeysPage,
-    KeysThatMustExist,
-    KeysToLoadIfPresent,
-    KeyToLoadIfPresent,
     Lookup,
+    LookupOfOptionalKey,
+    LookupOfOptionalKeys,
+    LookupOfRequiredKeys,
     SearchPage,
 )
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
@@ -40,7 +40,7 @@ class RequestWithKeyRecords(msgspec.Struct, frozen=True, gc=False):
     """Whether all records were just read from the repository. Cached records may be stale."""
 
 
-class RecordLocator:
+class KeyRecordLoader:
     """Finds the records that a request needs. Owned by one event loop."""
 
     def __init__(self, reader: KeyReader, cache: RecordsCache) -> None:
@@ -54,7 +54,7 @@ class RecordLocator:
         Returns None on a cache miss. Raises ServiceError if a key identifier is malformed.
         """
         lookup = _identify_keys_to_load(admitted)
-        if not isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent) or getattr(
+        if not isinstance(lookup, LookupOfRequiredKeys | LookupOfOptionalKeys) or getattr(
             admitted.request, "grant_tokens", None
         ):
             return None  # a grant token refers to a grant that the cached record may lack
@@ -65,9 +65,9 @@ class RecordLocator:
                 self._cache.get_cached_alias(reference) if isinstance(reference, AliasReference) else reference.key_id
             )
             record = None if key_id is None else self._cache.get_cached_record(key_id, _get_owner(reference))
-            if record is None or not key_lookup.is_satisfied_by(record):
+            if record is None or not key_lookup.is_requested_version_in(record):
                 return None
-            keys.append(key_lookup.trim_record(record))
+            keys.append(key_lookup.omit_unneeded_key_versions(record))
         return _attach_key_records_to_request(admitted, tuple(keys), (), fresh=not keys)
 
     async def locate(self, admitted: AdmittedRequest, *, durable: bool = False) -> RequestWithKeyRecords:
@@ -81,14 +81,14 @@ class RecordLocator:
             RecordError: the stored record is damaged.
         """
         lookup = _identify_keys_to_load(admitted)
-        if isinstance(lookup, KeysToLoadIfPresent):
+        if isinstance(lookup, LookupOfOptionalKeys):
             found = await asyncio.gather(
                 *[self._read_record(admitted, key_lookup, durable=durable) for key_lookup in lookup.lookups]
             )
             return _attach_key_records_to_request(
                 admitted, tuple([record for record in found if record is not None]), (), fresh=True
             )
-        if not isinstance(lookup, KeysThatMustExist):
+        if not isinstance(lookup, LookupOfRequiredKeys):
             return _attach_key_records_to_request(
                 admitted, *await self._read_page(lookup, admitted.authenticated.proof, durable=durable), fresh=True
             )
@@ -121,10 +121,10 @@ class RecordLocator:
             return None
         owner = _get_owner(key_lookup.reference)
         if durable:
-            record = await self._cache.read_durable_record(key_id, owner)
+            record = await self._cache.read_record_once_durable(key_id, owner)
         else:
             record = await self._cache.read_record(key_id, owner, may_lag=may_lag)
-        return None if record is None else key_lookup.trim_record(record)
+        return None if record is None else key_lookup.omit_unneeded_key_versions(record)
 
     async def _resolve_key_id(self, reference: KeyReference, *, may_lag: bool = False) -> KeyId | None:
         if isinstance(reference, AliasReference):
@@ -133,7 +133,7 @@ class RecordLocator:
 
     async def _read_page(
         self,
-        page: KeyToLoadIfPresent | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
+        page: LookupOfOptionalKey | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
         proof: bytes,
         *,
         durable: bool,
@@ -141,9 +141,9 @@ class RecordLocator:
         """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
-            case KeyToLoadIfPresent(reference):
+            case LookupOfOptionalKey(reference):
                 key_id = await self._resolve_key_id(reference)
-                read = self._cache.read_durable_record if durable else reader.get_record
+                read = self._cache.read_record_once_durable if durable else reader.get_record
                 record = None if key_id is None else await read(key_id, _get_owner(reference))
                 return () if record is None else (KeyRecord(record.head, {}, record.attachments),), ()
             case lookups.KmipObjectsPage():

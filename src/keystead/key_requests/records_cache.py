@@ -28,7 +28,7 @@ CACHE_TTL_SECONDS: Final = 1.0
 """A change made by a front end on another host may go unnoticed for this long."""
 MAX_CACHE_ENTRIES: Final = 8192
 """Applies separately to key records and to aliases."""
-DURABLE_READ_TIMEOUT_SECONDS: Final = 5.0
+DATABASE_REPLICATION_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for a record to become durable. Commits block while the database has no synchronous standby."""
 
 
@@ -73,7 +73,7 @@ class RecordsCache:
             self._raise_if_reading_from_standby()
         return record
 
-    async def read_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
+    async def read_record_once_durable(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Read a record once a failover can no longer discard it, and cache it; raises RepositoryUnavailable.
 
         Concurrent requests for one key share a read, so that they do not take all database connections while commits
@@ -85,13 +85,15 @@ class RecordsCache:
             )
         reading = self._durable_reads.get((key_id, owner))
         if reading is None or reading.done():
-            reading = self._durable_reads[key_id, owner] = asyncio.create_task(self._read_durably(key_id, owner))
-            reading.add_done_callback(partial(self._discard_durable_read, key_id, owner))
-        if not (await asyncio.wait((reading,), timeout=DURABLE_READ_TIMEOUT_SECONDS))[0]:
+            reading = self._durable_reads[key_id, owner] = asyncio.create_task(
+                self._read_and_cache_once_durable(key_id, owner)
+            )
+            reading.add_done_callback(partial(self._forget_finished_read_task, key_id, owner))
+        if not (await asyncio.wait((reading,), timeout=DATABASE_REPLICATION_TIMEOUT_SECONDS))[0]:
             raise RepositoryUnavailable("timed out waiting for the database to replicate a key")
         return reading.result()
 
-    def _discard_durable_read(
+    def _forget_finished_read_task(
         self, key_id: KeyId, owner: KeyOwner | None, read: asyncio.Task[KeyRecord | None]
     ) -> None:
         if self._durable_reads.get((key_id, owner)) is read:
@@ -99,7 +101,7 @@ class RecordsCache:
         if not read.cancelled():
             read.exception()  # if all requests have timed out, asyncio would log that nobody retrieved it
 
-    async def _read_durably(self, key_id: KeyId, owner: KeyOwner | None) -> KeyRecord | None:
+    async def _read_and_cache_once_durable(self, key_id: KeyId, owner: KeyOwner | None) -> KeyRecord | None:
         now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(key_id)
         record = await self._reader.get_durable_record(key_id, owner)
         if record is not None:

@@ -37,7 +37,7 @@ class Transaction(Protocol):
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a query."""
 
-    async def fetch_locked(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+    async def fetch_and_lock_rows(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a query on one table, and lock them against changes until this transaction ends."""
 
     def has_waiting_writers(self) -> bool:
@@ -57,7 +57,7 @@ class Queries(Protocol):
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a quick query, which reads one snapshot; raises RepositoryUnavailable."""
 
-    async def fetch_durable(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+    async def fetch_durable_rows(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a quick query once they are as durable as an acknowledged write.
 
         ``fetch`` may return changes that a failover will discard. Raises RepositoryUnavailable.

@@ -32,7 +32,7 @@ def format_token_file_name(version: int) -> str:
     return f"token-{version:08d}"
 
 
-def name_file_for_promise_to_install(version: int, member: ModuleId) -> str:
+def format_promise_file_name(version: int, member: ModuleId) -> str:
     """Return the name of the file that holds a module's promise to install this version of the domain token."""
     return f"promise-{version:08d}-{member.hex()}"
 
@@ -68,7 +68,7 @@ class DomainTokenFiles:
         """``disk`` must be a directory that every service can read."""
         self._disk = disk
 
-    def publish_pending_token(self, token: bytes) -> None:
+    def write_pending_domain_token(self, token: bytes) -> None:
         """Store the domain token that the coordinator is about to send to the modules, replacing the previous one."""
         _write_if_changed(self._disk, PENDING_DOMAIN_TOKEN_FILE, token)
 
@@ -76,13 +76,13 @@ class DomainTokenFiles:
         """Remove the file of the domain token that was being installed, after its installation was cancelled."""
         self._disk.remove(PENDING_DOMAIN_TOKEN_FILE)
 
-    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def write_installed_domain_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Write an installed domain token for this host's services to read.
 
         The modules' signed promises to install it are written first, because readers need them to verify the token.
         """
         for member, promise in promises.items():
-            _write_if_changed(self._disk, name_file_for_promise_to_install(version, member), promise)
+            _write_if_changed(self._disk, format_promise_file_name(version, member), promise)
         _write_if_changed(self._disk, format_token_file_name(version), token)
 
     @property
@@ -102,12 +102,12 @@ class DomainTokenFiles:
         """Return the domain token with this version, without verifying it; None if there is none."""
         return self._disk.read(format_token_file_name(version))
 
-    def read_promises_to_install(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
+    def read_promises_to_install_token(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
         """Return the stored messages in which these security modules committed to installing this domain version.
 
         The signatures are not verified.
         """
-        found = {member: self._disk.read(name_file_for_promise_to_install(version, member)) for member in members}
+        found = {member: self._disk.read(format_promise_file_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
 
@@ -127,7 +127,7 @@ class DomainDirectory:
             raise NoDomain("there is no genesis in the domain directory")
         self._disk = disk
         self.genesis = encoded
-        self._state = genesis.verify_genesis(encoded)
+        self._state = genesis.verify_genesis_document(encoded)
         if self._state.domain != pin:
             raise NotPinned("the domain directory belongs to a different domain than the one in the configuration")
         self._hash: bytes = self._state.domain
@@ -160,16 +160,20 @@ class DomainDirectory:
 
         Raises the same errors as ``refresh``.
         """
-        state = genesis.verify_genesis(self.genesis)
+        state = genesis.verify_genesis_document(self.genesis)
         yield from _verify_newer_domain_tokens(self._disk, state, state.domain)
 
-    def read_promises_to_install(self, predecessor: DomainState, successor: VerifiedDomainToken) -> tuple[bytes, ...]:
+    def read_promises_to_install_token(
+        self, predecessor: DomainState, successor: VerifiedDomainToken
+    ) -> tuple[bytes, ...]:
         """Return the signed messages in which the security modules committed to installing ``successor``.
 
         They prove that no other domain token can be installed as that version of the domain.
         """
         members = sorted(get_members_needed_to_install_token(predecessor, successor))
-        return tuple(DomainTokenFiles(self._disk).read_promises_to_install(successor.state.version, members).values())
+        return tuple(
+            DomainTokenFiles(self._disk).read_promises_to_install_token(successor.state.version, members).values()
+        )
 
     def refresh(self) -> None:
         """Read and verify new domain tokens, and advance to the newest valid one.
@@ -187,7 +191,7 @@ def _verify_newer_domain_tokens(
     documents = DomainTokenFiles(disk)
     while (encoded := documents.read_domain_token(state.version + 1)) is not None:
         successor = verify_next_domain_token(state, token, encoded, None)
-        promises = documents.read_promises_to_install(
+        promises = documents.read_promises_to_install_token(
             successor.state.version, get_members_needed_to_install_token(state, successor)
         )
         require_promises_to_install_domain_token(state, token, successor, promises.values())

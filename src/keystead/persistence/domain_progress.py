@@ -14,7 +14,7 @@ from keystead.persistence.rewrapping import SqlKeysToRewrapReader
 _SELECT_NEWEST_TOKENS: Final = """
 SELECT hash, version, token, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version DESC LIMIT ?
 """
-_SELECT_INSTALLED_VERSIONS: Final = """
+_SELECT_DOMAIN_VERSION_BY_MODULE: Final = """
 SELECT member, max(version) FROM domain_installations
 JOIN domain_tokens ON domain_tokens.hash = domain_installations.token GROUP BY member
 """
@@ -45,7 +45,9 @@ class SqlDomainStatusReader(DomainStatusReader):
 
     async def read_installed_versions(self) -> Mapping[ModuleId, int]:
         """Return the newest domain token version that each module is known to have installed."""
-        return {ModuleId(member): version for member, version in await self._database.scan(_SELECT_INSTALLED_VERSIONS)}
+        return {
+            ModuleId(member): version for member, version in await self._database.scan(_SELECT_DOMAIN_VERSION_BY_MODULE)
+        }
 
     async def read_last_rotation(self) -> Rotation | None:
         """Return the most recent domain key rotation."""

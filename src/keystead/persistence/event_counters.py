@@ -37,7 +37,7 @@ _SELECT_TIME_SLOT_COUNTS: Final = f"""
     SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM counters
     WHERE account = :account AND slot = :slot AND key = :key GROUP BY caller, operation, has_error
 """  # noqa: S608 - only constants
-_SELECT_NEWEST_OMITTED_TIME_SLOT: Final = """
+_SELECT_FIRST_TIME_SLOT_OVER_LIMIT: Final = """
     SELECT slot FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
     ORDER BY slot DESC LIMIT 1 OFFSET :limit
 """
@@ -152,7 +152,7 @@ def _rank_keys_by_event_count(
     returned time is 0 if nothing was left out.
     """
     bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
-    omitted = database.execute(_SELECT_NEWEST_OMITTED_TIME_SLOT, bounded).fetchone()
+    omitted = database.execute(_SELECT_FIRST_TIME_SLOT_OVER_LIMIT, bounded).fetchone()
     first = slots[0] if omitted is None else omitted[0] + 1
     ranking = tuple(database.execute(_SELECT_BUSIEST_KEYS, bounded | {"first": first}))
     return ranking, 0 if omitted is None else first * TIME_SLOT_DURATION_MS

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
-    AccountHashChainHead,
-    AccountRecords,
+    AuditRecordsForAccount,
+    HashChainHead,
     compute_account_digest,
 )
 from keystead.core.audit.event_counts import CounterKey, iter_counters
@@ -33,7 +33,7 @@ from keystead.persistence.event_counters import COUNTER_SCHEMA, EventTotals, rea
 from keystead.primitives.digest import sha256
 
 _SCHEMA_VERSION: Final = 2
-_SCHEMA_OF_VERSION_1: Final = """
+_SCHEMA_V1: Final = """
     PRAGMA user_version = 1;
     CREATE TABLE trails (
         id INTEGER PRIMARY KEY, module BLOB UNIQUE, part INTEGER, end INTEGER, digest BLOB, since INTEGER, until INTEGER
@@ -104,7 +104,7 @@ class EventIndex:
         for path in self._file.parent.glob(f"{self._file.name}*"):
             path.unlink()
         with sqlite3.connect(self._file) as database:
-            database.executescript(_SCHEMA_OF_VERSION_1)
+            database.executescript(_SCHEMA_V1)
         database.close()
         return self._open_file()
 
@@ -173,8 +173,8 @@ class EventIndex:
     ) -> None:
         """Index the next records of a module's audit trail, and save the read position; raises FormatError.
 
-        ``added`` contains encoded AccountRecords. ``has_earlier`` means that the trail has earlier audit files than the
-        one being indexed.
+        ``added`` contains encoded AuditRecordsForAccount. ``has_earlier`` means that the trail has earlier audit files
+        than the one being indexed.
         """
         with self._database:
             self._database.execute("BEGIN")
@@ -228,16 +228,14 @@ class EventIndex:
         ).fetchone()
         return None if found is None else int(found[0])
 
-    def get_last_record_of_each_account(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
+    def get_last_record_of_each_account(self, module: ModuleId) -> dict[str, HashChainHead]:
         """Return, for each account, the sequence number and digest of its last indexed audit record from a module."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
             "JOIN trails ON trails.id = trail WHERE module = ? GROUP BY accounts.id",
             (module,),
         )
-        return {
-            account: AccountHashChainHead(last, compute_account_digest(content)) for account, _, last, content in found
-        }
+        return {account: HashChainHead(last, compute_account_digest(content)) for account, _, last, content in found}
 
     def get_last_record_number(self, module: ModuleId, account: str) -> int:
         """Return the sequence number of the account's last indexed record; 0 if there is none."""
@@ -368,7 +366,7 @@ class EventIndex:
                 update_counters(self._database, account, changes)
 
 
-def _hash_attributes(module: ModuleId, uses: AccountRecords) -> set[int]:
+def _hash_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
     # Many requests in a batch differ only in their IDs, so the other attributes are computed once for all of them.
     different = tuple({(use.claims_index, use.keys, use.code): use for use in uses.uses}.values())
     found = {

@@ -108,7 +108,7 @@ class SqlJournal:
         sizes = await self._database.fetch(_SELECT_PENDING_CHANGE_SIZES, (0, MAX_BATCH_ROWS))
         if not sizes:
             return False
-        count = journal.count_items_fitting_batch(size for _, size in sizes)
+        count = journal.compute_next_batch_length(size for _, size in sizes)
         try:
             with mark_durable_write(DurableWriteKind.JOURNAL):
                 await self._database.write(partial(_append_pending_changes, sizes[count - 1][0], now))
@@ -187,14 +187,14 @@ async def _read_entries(queries: Queries | Transaction, size_query: str, bound: 
     sizes = await queries.fetch(size_query, (bound, MAX_BATCH_ROWS))
     if not sizes:
         return []
-    first, last = sorted((sizes[0][0], sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]))
+    first, last = sorted((sizes[0][0], sizes[journal.compute_next_batch_length(size for _, size in sizes) - 1][0]))
     return [JournalEntry(*row) for row in await queries.fetch(_SELECT_ENTRIES, (first, last))]
 
 
 async def _find_pending_batch_end(queries: Queries, after: int) -> int:
     """Return the row ID of the last change in the next batch of pending changes; 0 if there is none."""
     sizes = await queries.fetch(_SELECT_PENDING_CHANGE_SIZES, (after, MAX_BATCH_ROWS))
-    return int(sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]) if sizes else 0
+    return int(sizes[journal.compute_next_batch_length(size for _, size in sizes) - 1][0]) if sizes else 0
 
 
 async def _append_pending_changes(last: int, now: int, transaction: Transaction) -> None:

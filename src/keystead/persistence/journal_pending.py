@@ -47,10 +47,10 @@ async def has_journal(queries: Transaction | Queries) -> bool:
 
 async def execute_journal_statements(statements: list[Statement], transaction: Transaction) -> None:
     """Run the SQL statements from ``build_statements``; raises ChangesStopped while writes are blocked."""
-    require_change_recorded([await transaction.execute(*statement) for statement in statements])
+    require_journal_rows_inserted([await transaction.execute(*statement) for statement in statements])
 
 
-def require_change_recorded(row_counts: list[int]) -> None:
+def require_journal_rows_inserted(row_counts: list[int]) -> None:
     """Raise ChangesStopped if any of the SQL statements from ``build_statements`` inserted no row.
 
     That happens while writes are blocked because the database has lost data.

@@ -8,7 +8,7 @@ from keystead.core.keys.record import UNLIMITED_KEY_QUOTA, KeyChange
 from keystead.persistence.database import Transaction
 from keystead.persistence.key_writer import (
     ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL,
-    UPSERT_KEY_TOKEN,
+    UPSERT_KEY_TOKEN_SQL,
     remove_key,
     write_change,
 )
@@ -54,4 +54,4 @@ async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
     if await transaction.execute(build_metadata_update_sql(1), values):
         for token in key.tokens:
-            await transaction.execute(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token))
+            await transaction.execute(UPSERT_KEY_TOKEN_SQL, (key.key_id, token.version, token.domain_key, token.token))

@@ -59,7 +59,7 @@ SELECT key_id, head,
 FROM keys WHERE account = ? AND region = ? AND key_id > ? ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_METADATA_PAGE: Final = "SELECT key_id, head FROM keys WHERE key_id > ? ORDER BY key_id LIMIT ?"
-SELECT_PENDING_REPLICATION_PAGE: Final = (
+SELECT_KEYS_AWAITING_REPLICATION: Final = (
     "SELECT key_id, head FROM keys WHERE unsettled = 1 AND key_id > ? ORDER BY key_id LIMIT ?"
 )
 COUNT_KEYS_SQL: Final = "SELECT CAST(coalesce(sum(amount), 0) AS BIGINT) FROM living_keys"
@@ -82,7 +82,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
 
     async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return a key's stored record, after waiting until a failover can no longer discard it."""
-        rows = await self._database.fetch_durable(SELECT_KEY_RECORD, (key_id, key_id, key_id))
+        rows = await self._database.fetch_durable_rows(SELECT_KEY_RECORD, (key_id, key_id, key_id))
         return _build_key_record(rows, owner) if rows else None
 
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
@@ -106,7 +106,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
 
         Raises RecordError for a malformed row.
         """
-        return await self._fetch_metadata_page(SELECT_PENDING_REPLICATION_PAGE, after, limit)
+        return await self._fetch_metadata_page(SELECT_KEYS_AWAITING_REPLICATION, after, limit)
 
     async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int

@@ -17,14 +17,18 @@ from keystead.core.keys.record import (
     KeyOwner,
     KeyTransaction,
 )
-from keystead.core.keys.repository import DomainKeyWriteControl, KeyWriter
+from keystead.core.keys.repository import KeyWriter, WriteFenceForDomainKeys
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
-from keystead.persistence.journal_pending import ChangeRecorder, execute_journal_statements, require_change_recorded
+from keystead.persistence.journal_pending import (
+    ChangeRecorder,
+    execute_journal_statements,
+    require_journal_rows_inserted,
+)
 from keystead.primitives.digest import sha256
 
-CHECK_WRITES_UNDER_DOMAIN_KEY_SQL: Final = "SELECT writable FROM domain_keys WHERE id = ?"
+IS_DOMAIN_KEY_WRITABLE_SQL: Final = "SELECT writable FROM domain_keys WHERE id = ?"
 INSERT_KEY_SQL: Final = """
 INSERT INTO keys (key_id, account, region, head, head_hash, head_domain_key, unsettled) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (key_id) DO NOTHING
@@ -38,12 +42,12 @@ INSERT INTO living_keys (account, region, amount) VALUES (?, ?, 1)
 ON CONFLICT (account, region) DO UPDATE SET amount = living_keys.amount + 1 WHERE living_keys.amount < ?
 """
 DECREMENT_KEY_COUNT_SQL: Final = "UPDATE living_keys SET amount = amount - 1 WHERE account = ? AND region = ?"
-UPSERT_KEY_TOKEN: Final = """
+UPSERT_KEY_TOKEN_SQL: Final = """
 INSERT INTO key_tokens (key_id, version, domain_key, token) VALUES (?, ?, ?, ?)
 ON CONFLICT (key_id, version) DO UPDATE SET domain_key = excluded.domain_key, token = excluded.token
 """  # noqa: S105 - not a secret
-DELETE_KEY_TOKEN: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"  # noqa: S105 - not a secret
-UPSERT_KEY_ATTACHMENT: Final = """
+DELETE_KEY_TOKEN_SQL: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"  # noqa: S105 - not a secret
+UPSERT_KEY_ATTACHMENT_SQL: Final = """
 INSERT INTO key_attachments (key_id, kind, content) VALUES (?, ?, ?)
 ON CONFLICT (key_id, kind) DO UPDATE SET content = excluded.content
 """
@@ -81,16 +85,16 @@ class SqlKeyWriter(KeyWriter):
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
         """Delete the records of a key whose metadata no module can decrypt. The account's key count is not reduced."""
-        await self._write(partial(self._remove, key_id, sha256(head)))
+        await self._write(partial(self._delete_key_in_transaction, key_id, sha256(head)))
 
     async def _apply(self, change: KeyTransaction, transaction: Transaction, *, revokes_access: bool) -> None:
         for key in change.keys:
-            await _require_domain_keys_allow_writes(key, transaction)
+            await _require_writable_domain_keys(key, transaction)
         content = CHANGE_CODEC.encode(KeysChangedEvent(change))
         recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
         await write_change(change, self._max_keys, recording, transaction)
 
-    async def _remove(self, key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
+    async def _delete_key_in_transaction(self, key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
         await remove_key(key_id, head_hash, transaction)
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemovedEvent(key_id, head_hash)), transaction)
 
@@ -103,7 +107,7 @@ class SqlKeyWriter(KeyWriter):
             await self._database.write(work, new_key_owner)
 
 
-class SqlDomainKeyWriteControl(DomainKeyWriteControl):
+class SqlWriteFenceForDomainKeys(WriteFenceForDomainKeys):
     """Records in the database which domain keys may still be used to encrypt new key records."""
 
     def __init__(self, database: Database) -> None:
@@ -138,7 +142,7 @@ async def write_change(
     for key in change.keys:
         await _put_key(key, max_keys, recording if records_with_key else [], transaction)
         for version in key.removed:
-            await transaction.execute(DELETE_KEY_TOKEN, (key.key_id, version))
+            await transaction.execute(DELETE_KEY_TOKEN_SQL, (key.key_id, version))
         if GRANTS_ATTACHMENT in key.attachments:
             await _update_retiring_principals(key, transaction)
     for alias in change.aliases:
@@ -149,23 +153,23 @@ async def write_change(
 
 async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
     """Delete all rows of a key; raises ConflictError unless its metadata record has this hash."""
-    if not await transaction.fetch_locked(SELECT_KEY_WITH_METADATA_HASH, (key_id, head_hash)):
+    if not await transaction.fetch_and_lock_rows(SELECT_KEY_WITH_METADATA_HASH, (key_id, head_hash)):
         raise ConflictError("the key has changed since it was read")
     for table in PER_KEY_TABLES:
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
 
 
-async def _require_domain_keys_allow_writes(key: KeyChange, transaction: Transaction) -> None:
+async def _require_writable_domain_keys(key: KeyChange, transaction: Transaction) -> None:
     for domain_key in {key.head_domain_key, *(token.domain_key for token in key.tokens)}:
-        await require_domain_key_allows_writes(domain_key, transaction)
+        await require_writable_domain_key(domain_key, transaction)
 
 
-async def require_domain_key_allows_writes(domain_key: DomainKeyId, transaction: Transaction) -> None:
+async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Transaction) -> None:
     """Raise FencedError unless new key records may be encrypted under the domain key.
 
     The domain key's row stays locked until the transaction ends, so that a rotation cannot block writes in between.
     """
-    rows = await transaction.fetch_locked(CHECK_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key,))
+    rows = await transaction.fetch_and_lock_rows(IS_DOMAIN_KEY_WRITABLE_SQL, (domain_key,))
     if not rows or rows[0][0] != 1:
         raise FencedError("the domain key takes no new records")
 
@@ -179,8 +183,8 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
         (INSERT_KEY_SQL, (key.key_id, *owner, *state))
         if is_new
         else (UPDATE_KEY_METADATA_SQL, (*state, key.key_id, *owner, key.replaces)),
-        *[(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
-        *[(UPSERT_KEY_ATTACHMENT, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
+        *[(UPSERT_KEY_TOKEN_SQL, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
+        *[(UPSERT_KEY_ATTACHMENT_SQL, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
     ]
     if is_new or key.revives:
         statements.append((INCREMENT_KEY_COUNT_SQL, (*owner, max_keys)))
@@ -188,7 +192,7 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
         counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
         raise ConflictError("the key has changed since it was read") from None
-    require_change_recorded(counts[len(statements) :])
+    require_journal_rows_inserted(counts[len(statements) :])
     if is_new and not counts[0]:
         raise DuplicateError("a key with this ID already exists")
     if not counts[0]:

@@ -66,7 +66,7 @@ class LeaseGuardedDatabase(database.Database):
                 seen = (-1, 0)  # the holder could not renew either
             await asyncio.sleep(RENEWAL_INTERVAL_SECONDS)
 
-    async def renew_until_lost(self) -> None:
+    async def keep_renewing_lease(self) -> None:
         """Keep renewing the lease, and return when another process has taken over."""
         while True:
             await asyncio.sleep(RENEWAL_INTERVAL_SECONDS)
@@ -80,9 +80,9 @@ class LeaseGuardedDatabase(database.Database):
         """Run a short read-only query and return its rows. Reading does not require the lease."""
         return await self._shared.fetch(statement, values)
 
-    async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+    async def fetch_durable_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Run ``Database.fetch_durable_rows`` on the underlying database."""
-        return await self._shared.fetch_durable(statement, values)
+        return await self._shared.fetch_durable_rows(statement, values)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a potentially slow query on the underlying database."""
@@ -101,7 +101,7 @@ class LeaseGuardedDatabase(database.Database):
         await self._shared.close()
 
     async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
-        rows = await transaction.fetch_locked(SELECT_LEASE_EPOCH, (self._name,))
+        rows = await transaction.fetch_and_lock_rows(SELECT_LEASE_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
             raise LeaseLost("another process has taken over the lease")
         return await work(transaction)

@@ -14,7 +14,7 @@ from keystead.core.journal import (
     MAX_BATCH_BYTES,
     Checkpoint,
     JournalEntry,
-    count_items_fitting_batch,
+    compute_next_batch_length,
     find_affected_keys,
 )
 from keystead.errors import ConflictError, DuplicateError, FormatError
@@ -96,7 +96,7 @@ class LostChange(NamedTuple):
     """Empty if this is a placeholder for all changes up to ``position``, which the reporting host has no copy of."""
 
 
-class LossSummary(NamedTuple):
+class DataLossSummary(NamedTuple):
     """The changes that are missing and not yet recovered."""
 
     changes: int
@@ -132,7 +132,7 @@ async def compare_with_journal_copy(
     # A lost journal entry does not always mean lost changes: they may be back in the pending table, or in another
     # entry.
     present = {sha256(content) async for content in stored.read_changes_after(parent.position)}
-    report = partial(_store_lost_change_batch, latest.checkpoint, newest, reporter)
+    report = partial(_queue_changes_for_recovery, latest.checkpoint, newest, reporter)
     is_rolled_back = False
     async for batch in _list_missing_changes(evidence, parent.position, present):
         is_rolled_back |= await database.write(partial(report, batch))
@@ -181,7 +181,7 @@ async def _list_missing_changes(
         yield batch
 
 
-async def _store_lost_change_batch(
+async def _queue_changes_for_recovery(
     missing: Checkpoint, compared: Checkpoint | None, reporter: str, batch: list[LostChange], transaction: Transaction
 ) -> bool:
     """Queue lost changes for recovery, and flag the affected keys as unusable.
@@ -201,13 +201,13 @@ async def _store_lost_change_batch(
     return bool(outstanding)
 
 
-async def summarize_losses(database: Queries) -> LossSummary | None:
+async def summarize_losses(database: Queries) -> DataLossSummary | None:
     """Summarize the changes that the database has lost; None if there are none. Raises RepositoryUnavailable."""
     rows = await database.fetch(_SELECT_LOST_CHANGES_SUMMARY)
     if not rows:
         return None
     reporters, counts, first_times, last_times, smallest_sizes = zip(*rows, strict=True)
-    return LossSummary(sum(counts), min(first_times), max(last_times), reporters, all(smallest_sizes))
+    return DataLossSummary(sum(counts), min(first_times), max(last_times), reporters, all(smallest_sizes))
 
 
 async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostChange]]:
@@ -215,7 +215,7 @@ async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostCha
     after: tuple[int, int, bytes] = (-1, 0, b"")
     while sizes := await database.fetch(_SELECT_LOST_CHANGE_SIZES, (*after, _MAX_BATCH_CHANGES)):
         rows = await database.fetch(
-            _SELECT_LOST_CHANGES_PAGE, (*after, count_items_fitting_batch(row[3] for row in sizes))
+            _SELECT_LOST_CHANGES_PAGE, (*after, compute_next_batch_length(row[3] for row in sizes))
         )
         if page := [LostChange(*row) for row in rows]:
             after = page[-1][:3]

@@ -34,9 +34,9 @@ class MeasuredDatabase(database.Database):
         """Run ``Database.fetch`` on the wrapped database."""
         return await self._measure_call("fetch", self._database.fetch(statement, values))
 
-    async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+    async def fetch_durable_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Run ``fetch_durable_rows`` on the wrapped database. It waits for a commit, so it counts as a write."""
-        return await self._measure_call("write", self._database.fetch_durable(statement, values))
+        return await self._measure_call("write", self._database.fetch_durable_rows(statement, values))
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Run ``Database.scan`` on the wrapped database."""

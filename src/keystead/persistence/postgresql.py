@@ -79,7 +79,7 @@ class PostgresqlDatabase(database.Database):
         """Return the rows of a query, which reads one snapshot."""
         return await self._fetch(statement, values, STATEMENT_TIMEOUT_SECONDS)
 
-    async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+    async def fetch_durable_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query once the synchronous standby, if there is one, has them too."""
 
         async def fetch_and_commit(connection: Connection) -> database.Rows:
@@ -328,7 +328,7 @@ class _Transaction(database.Transaction):
         rows: database.Rows = await self._connection.fetch(translate_statement(statement), *values)
         return rows
 
-    async def fetch_locked(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+    async def fetch_and_lock_rows(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query on one table, and lock them against changes."""
         return await self.fetch(f"{statement} FOR SHARE", values)
 

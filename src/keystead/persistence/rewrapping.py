@@ -15,7 +15,7 @@ from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
 from keystead.persistence.journal_pending import ChangeRecorder
-from keystead.persistence.key_writer import require_domain_key_allows_writes
+from keystead.persistence.key_writer import require_writable_domain_key
 from keystead.primitives.digest import sha256
 
 _IS_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
@@ -145,14 +145,14 @@ class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
         )
         return repository.RemainingKeyCounts(live, left_behind)
 
-    async def _count_in_batches(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
+    async def _count_in_batches(self, statement: str, build_parameters: Callable[[KeyId], Sequence[Value]]) -> int:
         """Run a counting query over all keys in batches, and return the total.
 
         ``build_parameters`` is called with the last key ID of the previous batch.
         """
         total, count, after = 0, MAX_KEYS_COUNTED_PER_QUERY, KeyId("")
         while count == MAX_KEYS_COUNTED_PER_QUERY:
-            ((count, after),) = await self._database.scan(statement, values(after))
+            ((count, after),) = await self._database.scan(statement, build_parameters(after))
             total += count
         return total
 
@@ -162,7 +162,7 @@ async def list_domain_keys_used_by_metadata(database: Database) -> list[bytes]:
     return [bytes(domain_key) for (domain_key,) in await database.fetch(SELECT_DOMAIN_KEYS_USED_BY_METADATA, ())]
 
 
-class SqlRewrapWriter(repository.RewrapWriter):
+class SqlRewrapWriter(repository.RewrappedKeyWriter):
     """Stores rewrapped key records in the database."""
 
     def __init__(self, database: Database) -> None:
@@ -201,7 +201,7 @@ async def _save_rewrapped_keys(
     changed = [(rewrapped, rewrapped.change) for rewrapped in moved if rewrapped.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
-        await require_domain_key_allows_writes(domain_key, transaction)
+        await require_writable_domain_key(domain_key, transaction)
     replaced: set[KeyId] = set()
     for begin in range(0, len(changed), KEYS_PER_SQL_STATEMENT):
         replaced |= await _replace_batch(changed[begin : begin + KEYS_PER_SQL_STATEMENT], transaction)
@@ -232,7 +232,7 @@ async def _replace_batch(
         heads += (change.head, sha256(change.head), change.head_domain_key, *owner, change.replaces)
     replaced = {outcome.listed.key_id for outcome, _ in changed}
     if await transaction.execute(build_metadata_update_sql(len(changed)), heads) != len(changed):
-        replaced = await _find_updated_keys(changed, transaction)
+        replaced = await _find_successfully_rewrapped_keys(changed, transaction)
     tokens: list[Any] = []
     for outcome, change in changed:
         if outcome.listed.key_id in replaced:
@@ -246,7 +246,7 @@ async def _replace_batch(
     return replaced
 
 
-async def _find_updated_keys(
+async def _find_successfully_rewrapped_keys(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
     """Return the IDs of the keys whose re-encrypted metadata is now in the database, by comparing hashes."""

@@ -18,7 +18,7 @@ from keystead.primitives.secret import Secret
 
 KEY_BYTES: Final = 32
 KEY_ID_BYTES: Final = 8
-MAX_GENERATION: Final = 2**62
+MAX_FILE_GENERATION_NUMBER: Final = 2**62
 """Limit on the generation number of another host's file. The database stores 63 bits, and later changes need room."""
 _FORMAT_BYTE_FOR_LOCAL_FILE: Final = b"\x01"
 _FORMAT_BYTE_FOR_SHARED_FILE: Final = b"\x02"
@@ -117,7 +117,7 @@ class SealedFile:
         """The encrypted bytes of the file; None if it does not exist yet."""
         return self._disk.read(format_sealed_file_name(self._name))
 
-    def uses_key_id_format(self, sealed: bytes | None) -> bool:
+    def has_key_id_in_header(self, sealed: bytes | None) -> bool:
         """Whether the file has a key ID in its header (format 3), or will have one when it is created."""
         return self._keyed if sealed is None else sealed[:1] == _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID
 
@@ -142,7 +142,7 @@ class SealedFile:
         """
         return unseal_file(sealed, self.get_decryption_key(sealed), self._label)
 
-    def parse_generation(self, sealed: bytes | None) -> int:
+    def parse_generation_number(self, sealed: bytes | None) -> int:
         """Return the generation number (version counter) in a sealed file's header, or 0 if there is none.
 
         The header is not verified. Raises FormatError.
@@ -151,14 +151,16 @@ class SealedFile:
 
     def save(self, content: bytes) -> None:
         """Encrypt and durably store new content. If the file has a generation number, it is incremented."""
-        self.save_sealed(self.seal_next_generation(content))
+        self.save_sealed(self.seal_updated_content(content))
 
-    def seal_next_generation(self, content: bytes) -> bytes:
+    def seal_updated_content(self, content: bytes) -> bytes:
         """Encrypt content as the next generation of the file, without writing it."""
         before = self.ciphertext
         return self.seal(
             content,
-            self._compute_next_generation(self.parse_generation(before), is_keyed=self.uses_key_id_format(before)),
+            self._compute_next_generation(
+                self.parse_generation_number(before), is_keyed=self.has_key_id_in_header(before)
+            ),
         )
 
     def is_sealed_under(self, key: Secret) -> bool:
@@ -180,8 +182,8 @@ class SealedFile:
         call ``destroy_old_key``.
         """
         before, key = self.ciphertext, key or Secret.random(KEY_BYTES, self._randomness)
-        generation = self._compute_next_generation(max(self.parse_generation(before), after), is_keyed=True)
-        self._disk.write(self._find_spare_key_file(), bytes(key.view))
+        generation = self._compute_next_generation(max(self.parse_generation_number(before), after), is_keyed=True)
+        self._disk.write(self._find_unused_key_file(), bytes(key.view))
         self.save_sealed(
             self._seal(
                 content,
@@ -198,7 +200,7 @@ class SealedFile:
         """
         before = self.ciphertext
         key = new_key or self.get_decryption_key(before)
-        if new_key is not None or self.uses_key_id_format(before):
+        if new_key is not None or self.has_key_id_in_header(before):
             return self._seal(
                 content,
                 key,
@@ -212,7 +214,7 @@ class SealedFile:
             else _FORMAT_BYTE_FOR_LOCAL_FILE,
         )
 
-    def replace_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
+    def replace_with_copy_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
         """Durably replace the sealed file with another host's copy.
 
         ``key`` is the copy's encryption key, if it is new.
@@ -221,15 +223,15 @@ class SealedFile:
         FormatError and writes nothing.
         """
         self.validate(unseal_file(sealed, key or self.get_decryption_key(sealed), self._label))
-        if self.parse_generation(sealed) >= MAX_GENERATION:
+        if self.parse_generation_number(sealed) >= MAX_FILE_GENERATION_NUMBER:
             raise FormatError(
                 f"the encrypted file from another host was rejected: its generation number "
-                f"{self.parse_generation(sealed)} must be below {MAX_GENERATION}"
+                f"{self.parse_generation_number(sealed)} must be below {MAX_FILE_GENERATION_NUMBER}"
             )
         if key is not None:
             if not has_key_id(sealed):
                 raise SealError("cannot change the key of a sealed file that has no key ID in its header")
-            self._disk.write(self._find_spare_key_file(), bytes(key.view))
+            self._disk.write(self._find_unused_key_file(), bytes(key.view))
         self._disk.write(format_sealed_file_name(self._name), sealed)
         self.destroy_old_key()
 
@@ -239,7 +241,7 @@ class SealedFile:
         The caller must hold the directory's lock. Otherwise this could delete a new key that another process has just
         written for a key rotation.
         """
-        spare = self._find_spare_key_file()
+        spare = self._find_unused_key_file()
         if self._disk.read(spare) is not None:
             self._disk.remove(spare)
 
@@ -253,7 +255,7 @@ class SealedFile:
 
     def save_sealed(self, sealed: bytes) -> None:
         """Durably write already encrypted content to the file, after passing it to the ``publish`` callback."""
-        self.publish(sealed, self.parse_generation(sealed))
+        self.publish(sealed, self.parse_generation_number(sealed))
         self._disk.write(format_sealed_file_name(self._name), sealed)
         self._last_content = sealed
 
@@ -262,7 +264,7 @@ class SealedFile:
         # Unlike +, join releases the interpreter lock while it copies a large file.
         return b"".join((header, nonce, *MessageKey(key.view, self._label, nonce).seal_in_parts(content, header)))
 
-    def _find_spare_key_file(self) -> str:
+    def _find_unused_key_file(self) -> str:
         """Return the name of the key file that is not currently in use."""
         current = self.get_decryption_key(self.ciphertext)
         first, second = list_key_file_names(self._name)
@@ -273,7 +275,7 @@ class SealedFile:
         """Return the key of a sealed file; raises UnknownSealingKey, SealError, FormatError."""
         wanted_id = (
             b""
-            if sealed is None or not self.uses_key_id_format(sealed)
+            if sealed is None or not self.has_key_id_in_header(sealed)
             else _extract_header(sealed)[1 : 1 + KEY_ID_BYTES]
         )
         known = self._cached_key  # read once, because another thread may replace it

@@ -6,7 +6,7 @@ from typing import Final
 
 from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME
 
-DATABASE_OWNER_SERVICE: Final = "coordinator"
+SERVICE_THAT_OWNS_DATABASE: Final = "coordinator"
 """The coordinator upgrades the schema, so it acts as the owner of the database."""
 _READ_PRIVILEGES: Final = "SELECT"
 _WRITE_PRIVILEGES: Final = "SELECT, INSERT, UPDATE"
@@ -31,15 +31,15 @@ PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
     "keystores": dict.fromkeys(("registers", "leases", "writers"), _WRITE_PRIVILEGES),
 }
 """The privileges of each other service, by table."""
-DATABASE_SERVICES: Final = (DATABASE_OWNER_SERVICE, *PRIVILEGES_BY_SERVICE)
-SERVICES_THAT_ALWAYS_NEED_DATABASE_USER: Final = frozenset(DATABASE_SERVICES) - {"kmip"}
+SERVICES_WITH_DATABASE_ACCESS: Final = (SERVICE_THAT_OWNS_DATABASE, *PRIVILEGES_BY_SERVICE)
+SERVICES_THAT_ALWAYS_NEED_DATABASE_USER: Final = frozenset(SERVICES_WITH_DATABASE_ACCESS) - {"kmip"}
 """Every host has database client certificates for these services. The KMIP service gets one when it is set up."""
 _SERVICES_THAT_READ_FROM_STANDBYS: Final = ("cryptography", "storage", "kmip")
 """These services compare the servers' WAL positions, which only members of ``pg_read_all_stats`` can see."""
 
 CREDENTIALS_DIRECTORY: Final = "users"
 """Next to the server list file. Holds each service's certificate and key, readable only by that service."""
-FLAG_FILE_FOR_PER_SERVICE_USERS: Final = "users-active"
+SERVICE_USERS_ENABLED_FILE: Final = "users-active"
 """Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
@@ -66,7 +66,7 @@ def find_service_database_user(servers_file: Path, shared_certificate: Path) -> 
     so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
-    if service not in DATABASE_SERVICES or not (public_directory / FLAG_FILE_FOR_PER_SERVICE_USERS).exists():
+    if service not in SERVICES_WITH_DATABASE_ACCESS or not (public_directory / SERVICE_USERS_ENABLED_FILE).exists():
         return None
     return format_user_name(service), locate_credentials(public_directory, service)
 
@@ -78,9 +78,9 @@ def build_grant_script(tables: Collection[str]) -> str:
     """
     statements = [
         f"IF to_regrole('{user}') IS NULL THEN CREATE USER {user}; END IF"
-        for user in map(format_user_name, DATABASE_SERVICES)
+        for user in map(format_user_name, SERVICES_WITH_DATABASE_ACCESS)
     ]
-    owner = format_user_name(DATABASE_OWNER_SERVICE)
+    owner = format_user_name(SERVICE_THAT_OWNS_DATABASE)
     statements += [f"GRANT {POSTGRESQL_USER_NAME} TO {owner}", f"ALTER USER {owner} SET role = {POSTGRESQL_USER_NAME}"]
     statements += [
         f"GRANT pg_read_all_stats TO {format_user_name(service)}" for service in _SERVICES_THAT_READ_FROM_STANDBYS

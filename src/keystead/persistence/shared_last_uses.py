@@ -4,7 +4,7 @@ from typing import Final
 
 from keystead.persistence.database import Database, Transaction
 
-LAST_USED_ROW_NAME: Final = "last-used"
+CREDENTIAL_USAGE_ROW_NAME: Final = "last-used"
 _SELECT_CREDENTIAL_USAGE_TIMES: Final = "SELECT generation, content FROM registers WHERE name = ?"
 _UPSERT_CREDENTIAL_USAGE_TIMES: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
@@ -18,7 +18,7 @@ async def read_credential_usage_times(database: Database) -> tuple[int, bytes | 
 
     Returns 0 and None if there is no such row. Raises RepositoryError.
     """
-    rows = await database.fetch(_SELECT_CREDENTIAL_USAGE_TIMES, (LAST_USED_ROW_NAME,))
+    rows = await database.fetch(_SELECT_CREDENTIAL_USAGE_TIMES, (CREDENTIAL_USAGE_ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
@@ -32,7 +32,7 @@ async def replace_credential_usage_times(database: Database, generation: int, co
     async def write(transaction: Transaction) -> None:
         await transaction.execute(
             _UPSERT_CREDENTIAL_USAGE_TIMES,
-            (LAST_USED_ROW_NAME, (generation + 1) % _ROW_VERSION_WRAPAROUND_LIMIT, content, generation),
+            (CREDENTIAL_USAGE_ROW_NAME, (generation + 1) % _ROW_VERSION_WRAPAROUND_LIMIT, content, generation),
         )
 
     await database.write(write)  # no failpoint: nothing depends on this write, and the next round repeats it

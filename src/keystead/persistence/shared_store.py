@@ -25,7 +25,7 @@ UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL: Final = (
 )
 
 
-async def fetch_sealed_store(database: Database, name: str) -> bytes | None:
+async def fetch_encrypted_file(database: Database, name: str) -> bytes | None:
     """Return the database's copy of an encrypted store, such as the identity store; None if there is none."""
     rows = await database.fetch(SELECT_ENCRYPTED_FILE_SQL, (name,))
     return rows[0][0] if rows else None
@@ -62,31 +62,34 @@ class EncryptedFileSynchronizer:
         Raises SealError or FormatError if the database's copy is damaged or forged. Raises UnknownSealingKey if
         only another host has that copy's key. Raises RepositoryError if the database fails.
         """
-        stored = await fetch_sealed_store(self._database, self._name)
+        stored = await fetch_encrypted_file(self._database, self._name)
         own = self._file.ciphertext
         if (
             stored is not None
             and stored != own
-            and self._file.parse_generation(stored) >= self._file.parse_generation(own)
+            and self._file.parse_generation_number(stored) >= self._file.parse_generation_number(own)
         ):
             self._reconcile(stored)
             own = self._file.ciphertext
-        stored_generation, own_generation = self._file.parse_generation(stored), self._file.parse_generation(own)
+        stored_generation, own_generation = (
+            self._file.parse_generation_number(stored),
+            self._file.parse_generation_number(own),
+        )
         if stored is not None and stored_generation > own_generation:
-            self._file.replace_from_peer(stored)
+            self._file.replace_with_copy_from_peer(stored)
         elif own is not None and own_generation > stored_generation:
             if stored is not None:
                 self._on_rollback()
             await self.publish(own, own_generation)
         elif stored is None and own is not None:
-            await self._publish_first_generation(own)
+            await self._upload_initial_copy(own)
         elif stored is not None and stored != own:
             if not adopt:
                 raise StateMismatch(
                     f"the database lost changes in a failover: its copy of the {self._name} data differs from "
                     "this host's copy, although both have the same generation number"
                 )
-            self._file.replace_from_peer(stored)
+            self._file.replace_with_copy_from_peer(stored)
 
     async def publish(self, sealed: bytes, generation: int, *, force: bool = False) -> None:
         """Write the encrypted identity store or key store registry to the database.
@@ -108,8 +111,8 @@ class EncryptedFileSynchronizer:
         with mark_durable_write(DurableWriteKind.REGISTER):
             await self._database.write(work)
 
-    async def _publish_first_generation(self, own: bytes) -> None:
+    async def _upload_initial_copy(self, own: bytes) -> None:
         """Upload this host's encrypted file to the database for the first time, with generation number 1."""
         sealed = self._file.seal(self._file.unseal(own), 1)
         await self.publish(sealed, 1)
-        self._file.replace_from_peer(sealed)
+        self._file.replace_with_copy_from_peer(sealed)

@@ -225,7 +225,7 @@ class SqliteDatabase(database.Database):
         """Return the rows of a quick query, on this thread."""
         return _fetch_rows(self._connection_for_quick_queries, statement, values)
 
-    fetch_durable = fetch  # SQLite shows a change only once it is on the disk
+    fetch_durable_rows = fetch  # SQLite shows a change only once it is on the disk
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Run a potentially slow query on another thread, and return its rows. Such queries run one at a time."""
@@ -291,7 +291,7 @@ class _Transaction(database.Transaction):
         """Return the rows of a query."""
         return self._connection.execute(statement, values).fetchall()
 
-    fetch_locked = fetch  # there is one writer at a time
+    fetch_and_lock_rows = fetch  # there is one writer at a time
 
     def has_waiting_writers(self) -> bool:
         """Whether another process is waiting to write."""

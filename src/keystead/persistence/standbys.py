@@ -77,9 +77,9 @@ class PostgresqlStandbys(Queries):
                 if not response.cancel():
                     response.exception()  # otherwise asyncio logs that the exception was never retrieved
 
-    async def fetch_durable(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+    async def fetch_durable_rows(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Run the query on the primary, because a standby cannot tell which of its changes will survive a failover."""
-        return await self._primary.fetch_durable(statement, values)
+        return await self._primary.fetch_durable_rows(statement, values)
 
     async def run(self, report: Callable[[bool], None]) -> None:
         """Monitor the servers until cancelled; call ``report`` whenever ``are_in_use()`` changes."""

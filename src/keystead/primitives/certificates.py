@@ -205,7 +205,7 @@ def _verify_chain(leaf: Certificate, others: list[Certificate], roots: TrustRoot
         PolicyBuilder()
         .store(roots)
         .time(validation_time)
-        .extension_policies(ca_policy=_CA_POLICY, ee_policy=_LEAF_POLICY)
+        .extension_policies(ca_policy=_CA_EXTENSION_POLICY, ee_policy=_LEAF_EXTENSION_POLICY)
     ).build_client_verifier()
     try:
         verifier.verify(leaf, others)
@@ -224,11 +224,11 @@ def _require_signature_usage(_policy: Policy, _certificate: Certificate, usage: 
 
 
 # The library's default policy is for web servers. These certificates name no host.
-_CA_POLICY: Final = (
+_CA_EXTENSION_POLICY: Final = (
     ExtensionPolicy.permit_all()
     .require_present(BasicConstraints, Criticality.AGNOSTIC, None)  # the library checks the CA flag itself
     .require_present(KeyUsage, Criticality.AGNOSTIC, _require_cert_sign_usage)
 )
-_LEAF_POLICY: Final = ExtensionPolicy.permit_all().may_be_present(
+_LEAF_EXTENSION_POLICY: Final = ExtensionPolicy.permit_all().may_be_present(
     KeyUsage, Criticality.AGNOSTIC, _require_signature_usage
 )

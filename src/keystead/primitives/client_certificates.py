@@ -66,7 +66,7 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
     return der, expires
 
 
-def has_subject_issuer_conflict(first: bytes, second: bytes) -> bool:
+def could_be_mistaken_for_issuer(first: bytes, second: bytes) -> bool:
     """Return whether OpenSSL could mistake one of two DER certificates for the issuer of the other.
 
     OpenSSL looks up issuers by name. Suppose that certificate A is issued by a CA, and that certificate B has that CA's

@@ -26,8 +26,8 @@ _AES_KEY_BYTES: Final = 32
 _AES_BLOCK_BYTES: Final = 16
 _CMS_VERSION: Final = 2
 """Version of both structures for a recipient named by key identifier (RFC 5652, sections 6.1 and 6.2.1)."""
-_SEQUENCE_TAG: Final = 0x30
-_CONTEXT_0_TAG: Final = 0xA0
+_ASN1_SEQUENCE_TAG: Final = 0x30
+_ASN1_CONTEXT_SPECIFIC_TAG_0: Final = 0xA0
 _ENVELOPED_DATA_OID: Final = ObjectIdentifier("1.2.840.113549.1.7.3")
 _DATA_OID: Final = ObjectIdentifier("1.2.840.113549.1.7.1")
 _AES256_CBC_OID: Final = ObjectIdentifier("2.16.840.1.101.3.4.1.42")
@@ -103,16 +103,18 @@ def encrypt_enveloped_data(public: bytes, plaintext: Buffer, source: RandomSourc
     recipient = _KeyTransport(version=_CMS_VERSION, recipient=identifier, algorithm=_OAEP, encrypted_key=transported)
     algorithm = _ContentEncryption(algorithm=_AES256_CBC_OID, initialization_vector=bytes(iv))
     encrypted_content = _encode_indefinite_length_element(
-        _SEQUENCE_TAG,
+        _ASN1_SEQUENCE_TAG,
         encode_der(_DATA_OID),
         encode_der(algorithm),
-        _encode_indefinite_length_element(_CONTEXT_0_TAG, encode_der(content)),
+        _encode_indefinite_length_element(_ASN1_CONTEXT_SPECIFIC_TAG_0, encode_der(content)),
     )
     data = _encode_indefinite_length_element(
-        _SEQUENCE_TAG, encode_der(_CMS_VERSION), encode_der(SetOf([recipient])), encrypted_content
+        _ASN1_SEQUENCE_TAG, encode_der(_CMS_VERSION), encode_der(SetOf([recipient])), encrypted_content
     )
     return _encode_indefinite_length_element(
-        _SEQUENCE_TAG, encode_der(_ENVELOPED_DATA_OID), _encode_indefinite_length_element(_CONTEXT_0_TAG, data)
+        _ASN1_SEQUENCE_TAG,
+        encode_der(_ENVELOPED_DATA_OID),
+        _encode_indefinite_length_element(_ASN1_CONTEXT_SPECIFIC_TAG_0, data),
     )
 
 

@@ -253,7 +253,7 @@ def dearmor(text: str) -> bytes:
     return decode_base64("".join(lines[len(begin) : -len(end)]))
 
 
-def has_default_parameters(namespace: str, signature: bytes) -> bool:
+def uses_ssh_keygen_defaults(namespace: str, signature: bytes) -> bool:
     """Whether an SSHSIG signature has the defaults of ``ssh-keygen``: SHA-512 and an empty reserved field.
 
     Keystead 0.1.0 can verify only such signatures. Raises FormatError if this is not an SSHSIG signature.

@@ -26,7 +26,7 @@ def convert_public_key_to_der(encoded: bytes) -> bytes:
     return key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
-def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
+def decrypt_suspension_key(private_key: bytes, wrapped_key: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
     """Decrypt the symmetric key that protects a suspended KMS key, using the owner's RSA private key.
 
     Raises FormatError if the private key is unusable, and SealError if it does not decrypt ``wrapped_key``.
@@ -44,6 +44,6 @@ def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Cal
     if not isinstance(key, rsa.RSAPrivateKey):
         raise FormatError("the key is not an RSA key")
     try:
-        return key.decrypt(lock, get_oaep_padding(_RSA_WRAPPING_ALGORITHM))
+        return key.decrypt(wrapped_key, get_oaep_padding(_RSA_WRAPPING_ALGORITHM))
     except ValueError:
         raise SealError("this private key does not match the public key that was used to suspend the KMS key") from None

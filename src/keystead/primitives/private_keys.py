@@ -35,8 +35,8 @@ from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buf
 
 RSA_BITS: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 2048, "RSA_3072": 3072, "RSA_4096": 4096})
 RSA_PUBLIC_EXPONENT: Final = 65537
-_DER_VERSION_0: Final = b"\x02\x01\x00"
-_DER_VERSION_1: Final = b"\x02\x01\x01"
+_PKCS8_VERSION_FIELD: Final = b"\x02\x01\x00"
+_EC_PRIVATE_KEY_VERSION_FIELD: Final = b"\x02\x01\x01"
 _SEED_SIZE_AND_LOADER_BY_SPEC: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
     {
         "ECC_NIST_EDWARDS25519": (32, ed25519.Ed25519PrivateKey.from_private_bytes),
@@ -59,13 +59,13 @@ class _Curve:
         self.size = len(self.order)
         self.identifier = bytes.fromhex(identifier)
         # PrivateKeyInfo (RFC 5958) around ECPrivateKey (RFC 5915), up to the scalar; no length exceeds 127.
-        inner = _DER_VERSION_1 + bytes((4, self.size))
+        inner = _EC_PRIVATE_KEY_VERSION_FIELD + bytes((4, self.size))
         outer = bytes((0x30, len(inner) + self.size))
         names = EC_PUBLIC_KEY_OID + self.identifier
         algorithm = bytes((0x30, len(names))) + names
         octets = bytes((4, len(outer) + len(inner) + self.size))
-        length = len(_DER_VERSION_0) + len(algorithm) + len(octets) + octets[1]
-        self.prefix = bytes((0x30, length)) + _DER_VERSION_0 + algorithm + octets + outer + inner
+        length = len(_PKCS8_VERSION_FIELD) + len(algorithm) + len(octets) + octets[1]
+        self.prefix = bytes((0x30, length)) + _PKCS8_VERSION_FIELD + algorithm + octets + outer + inner
         self._inner = inner
 
     def generate_scalar(self, source: RandomSource) -> Secret:

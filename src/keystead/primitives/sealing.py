@@ -42,7 +42,7 @@ It is as secret as the key itself. The library clears it when the last reference
 """
 
 
-class RemoteKey(Protocol):
+class HsmBackedKey(Protocol):
     """A key that is not in this process, such as one in a hardware security module."""
 
     def compute_hmac(self, message: bytes) -> bytes:
@@ -52,8 +52,8 @@ class RemoteKey(Protocol):
         """Release this process's handle to the key."""
 
 
-Key: TypeAlias = Buffer | PreparedKey | RemoteKey
-LongTermKey: TypeAlias = Secret | RemoteKey
+Key: TypeAlias = Buffer | PreparedKey | HsmBackedKey
+LongTermKey: TypeAlias = Secret | HsmBackedKey
 """A long-lived key, in this process's secret memory or in a device."""
 _hash: Final = SHA512()
 NONCE_BYTES: Final = 16
@@ -74,13 +74,13 @@ def stretch_passphrase(passphrase: Buffer, salt: bytes) -> Secret:
     return key
 
 
-def as_derivation_key(key: LongTermKey) -> Buffer | RemoteKey:
+def as_derivation_key(key: LongTermKey) -> Buffer | HsmBackedKey:
     """Return a long-term key in the type that ``derive_key_material`` and ``seal`` accept."""
     return key.view if isinstance(key, Secret) else key
 
 
 def derive_key_material(
-    key: Buffer | RemoteKey, label: DomainSeparationLabel, context: bytes, out: bytearray | memoryview
+    key: Buffer | HsmBackedKey, label: DomainSeparationLabel, context: bytes, out: bytearray | memoryview
 ) -> None:
     """Fill ``out`` (1 to 64 bytes) with key material for the label and context.
 
@@ -101,7 +101,7 @@ def prepare_key_for_derivation(key: Buffer) -> PreparedKey:
     return HMAC(key, _hash)
 
 
-def derive_block(key: Key, label: DomainSeparationLabel, context: bytes) -> bytes:
+def derive_64_bytes(key: Key, label: DomainSeparationLabel, context: bytes) -> bytes:
     """Derive 64 bytes like ``derive_key_material``, but return them. The caller must ``erase`` them."""
     message = b"%b\x00%b%b\x01" % (label, context, _KDF_OUTPUT_LENGTH_FIELDS[MAX_DERIVED_BYTES])
     if isinstance(key, HMAC):
@@ -121,7 +121,7 @@ class MessageKey:
 
     def __init__(self, key: Key, label: DomainSeparationLabel, nonce: bytes) -> None:
         """Derive the key. ``nonce`` is 16 random bytes; for sealing, it must be new for this key and label."""
-        derived = derive_block(key, label, nonce)
+        derived = derive_64_bytes(key, label, nonce)
         try:
             self.cipher = AESGCM(memoryview(derived)[:_KEY_BYTES])
             self._commitment = derived[_KEY_BYTES:]

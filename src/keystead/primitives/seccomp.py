@@ -97,7 +97,7 @@ ALLOWED_SYSCALLS: Final = MappingProxyType(
 
 Where aarch64 has only a newer variant, such as ``fchmodat``, the second number is that of the variant.
 """
-_AUDIT_ARCHITECTURES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
+_KERNEL_ARCHITECTURE_IDS: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
 """The kernel's ``AUDIT_ARCH_*`` value for each architecture, in the order of the numbers above."""
 _FIRST_POST_LINUX_5_0_SYSCALL: Final = 424
 """First number of the system calls added since Linux 5.0, which is the same on every architecture."""
@@ -132,7 +132,7 @@ def install_filter() -> bool:
     or AArch64, because other platforms need different system calls.
     """
     machine = platform.machine()
-    if machine not in _AUDIT_ARCHITECTURES or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
+    if machine not in _KERNEL_ARCHITECTURE_IDS or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
         return False
     code = _build_filter(machine)
     buffer = ctypes.create_string_buffer(code, len(code))
@@ -143,7 +143,7 @@ def install_filter() -> bool:
 
 def _build_filter(machine: str) -> bytes:
     """Return the BPF program for this process."""
-    column, limits = list(_AUDIT_ARCHITECTURES).index(machine), _get_argument_rules()
+    column, limits = list(_KERNEL_ARCHITECTURE_IDS).index(machine), _get_argument_rules()
     instructions = [_encode_instruction(_BPF_LOAD, _NUMBER_OFFSET)]
     for call, numbers in ALLOWED_SYSCALLS.items():
         instructions += _build_conditional_bpf_block(numbers[column], _compile_argument_rule(limits.get(call)))
@@ -156,7 +156,7 @@ def _build_filter(machine: str) -> bytes:
     return b"".join(
         [
             _encode_instruction(_BPF_LOAD, _ARCH_OFFSET),
-            *_build_conditional_bpf_block(_AUDIT_ARCHITECTURES[machine], instructions),
+            *_build_conditional_bpf_block(_KERNEL_ARCHITECTURE_IDS[machine], instructions),
             _encode_instruction(_BPF_RET, _RET_ERRNO | EPERM),
         ]
     )

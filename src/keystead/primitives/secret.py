@@ -23,12 +23,12 @@ from typing import Final, NoReturn, Protocol, Self, TypeAlias
 _SYS_MEMFD_SECRET: Final = 447
 """Number of the system call, the same on every architecture."""
 _CLOSE_ON_EXEC: Final = os.O_CLOEXEC
-_MIN_BLOCK_BYTES: Final = 32
+_MIN_ALLOCATION_BYTES: Final = 32
 _MAX_CHUNK_BYTES: Final = 64 * 1024
 
 _libc = ctypes.CDLL(None, use_errno=True)
 Buffer: TypeAlias = bytes | bytearray | memoryview
-_BYTES_DATA_OFFSET: Final = bytes.__basicsize__ - 1
+_BYTES_OBJECT_HEADER_SIZE: Final = bytes.__basicsize__ - 1
 _explicit_bzero: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(
     ("explicit_bzero", ctypes.PyDLL(None))
 )
@@ -95,7 +95,7 @@ class ProtectedMemoryArena:
 
     def allocate(self, size: int) -> memoryview:
         """Return a zeroed block of at least ``size`` bytes."""
-        block_size = max(_MIN_BLOCK_BYTES, 1 << (size - 1).bit_length())
+        block_size = max(_MIN_ALLOCATION_BYTES, 1 << (size - 1).bit_length())
         blocks = self._free.get(block_size)
         if not blocks:
             blocks = self._add_blocks(block_size)
@@ -142,7 +142,7 @@ def erase(result: bytes) -> None:
     The caller must hold the only reference. Objects of less than two bytes are shared by CPython and stay unchanged.
     """
     if len(result) > 1:
-        _explicit_bzero(id(result) + _BYTES_DATA_OFFSET, len(result))
+        _explicit_bzero(id(result) + _BYTES_OBJECT_HEADER_SIZE, len(result))
 
 
 def move_to_buffer(result: bytes) -> bytearray:

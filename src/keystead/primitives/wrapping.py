@@ -25,7 +25,7 @@ from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untr
 from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
 SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
-SUSPENSION_RSA_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
+RSA_SPECS_FOR_SUSPENDING_KEYS: Final = ("RSA_3072", "RSA_4096")
 """RSA_2048 is excluded, because an owner's key has to protect the material for years."""
 _SUSPENSION_KEY_BYTES: Final = 32
 _MULTIPLE_OF_ALL_SMALL_PRIMES: Final = factorial(751)
@@ -38,14 +38,14 @@ _AES_KEY_WRAP_PREFIX: Final = "RSA_AES_KEY_WRAP"
 _AES_KEY_BYTES: Final = 32
 
 
-def validate_suspension_public_key(public: bytes) -> bytes:
+def validate_owner_public_key(public: bytes) -> bytes:
     """Validate the RSA public key under which an owner suspends a KMS key, and return its SHA-256 fingerprint.
 
     The fingerprint tells the owner which private key is needed later. Raises FormatError unless the key has one of
     ``RSA_SPECS_FOR_SUSPENDING_KEYS`` and the exponent 65,537, and is canonically encoded as SubjectPublicKeyInfo.
     """
     key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
-    sizes = {RSA_BITS[spec] for spec in SUSPENSION_RSA_KEY_SPECS}
+    sizes = {RSA_BITS[spec] for spec in RSA_SPECS_FOR_SUSPENDING_KEYS}
     if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != RSA_PUBLIC_EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
     # A modulus with a small factor is damaged or weak: the suspended key would be lost or unprotected.
@@ -92,7 +92,8 @@ def unwrap_suspension_key(
     key is invalid or belongs to another owner, and SealError if it does not unwrap the key.
     """
     spec = next(
-        (spec for spec in SUSPENSION_RSA_KEY_SPECS if RSA_BITS[spec] == 8 * len(lock)), SUSPENSION_RSA_KEY_SPECS[0]
+        (spec for spec in RSA_SPECS_FOR_SUSPENDING_KEYS if RSA_BITS[spec] == 8 * len(lock)),
+        RSA_SPECS_FOR_SUSPENDING_KEYS[0],
     )
     validate(spec, private)
     if sha256(derive_public_key(spec, private)) != owner:

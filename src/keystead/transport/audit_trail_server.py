@@ -52,7 +52,7 @@ class ArchivableTrail(Protocol):
         """
 
 
-class RemovalPolicy(msgspec.Struct, frozen=True):
+class AuditFileRemovalPolicy(msgspec.Struct, frozen=True):
     """The conditions under which audit files are removed from the disk."""
 
     archiver: OperatorPublicKey | None
@@ -67,7 +67,7 @@ class ArchiverConnection(ChannelHandler):
         self,
         trail: ArchivableTrail,
         clock: Clock,
-        policy: RemovalPolicy,
+        policy: AuditFileRemovalPolicy,
         on_rejected: Callable[[Refusal], object],
         on_removed: Callable[[int], object],
     ) -> None:

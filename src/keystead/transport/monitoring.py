@@ -57,7 +57,9 @@ async def read_report(network: Network, address: str) -> MonitoringReport:
         raise PeerUnavailable(f"the process at {address} is of another version, or no part of Keystead") from None
 
 
-async def read_reports(network: Network, addresses: Mapping[str, str]) -> dict[str, MonitoringReport | None]:
+async def read_reports_from_processes(
+    network: Network, addresses: Mapping[str, str]
+) -> dict[str, MonitoringReport | None]:
     """Return each named process's report, or None for a process that does not respond."""
 
     async def read(address: str) -> MonitoringReport | None:

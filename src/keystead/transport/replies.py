@@ -78,7 +78,7 @@ async def ensure_task() -> None:
         await asyncio.sleep(0)
 
 
-class _RunningCoroutineState:
+class _CurrentCoroutineTracker:
     """Tracks the coroutine that ``run_coroutine_inline`` is currently running."""
 
     __slots__ = ("coroutine", "tasks")
@@ -89,7 +89,7 @@ class _RunningCoroutineState:
         """Coroutines that became tasks. The event loop only has weak references to them."""
 
 
-_runner_state: Final = _RunningCoroutineState()
+_runner_state: Final = _CurrentCoroutineTracker()
 
 
 async def _continue_coroutine_in_asyncio_task(coroutine: RequestCoroutine, awaited: object) -> None:

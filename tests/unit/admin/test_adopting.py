@@ -8,7 +8,7 @@ import pytest
 from keystead.admin.provision.manual_install import complete_manual_install
 from keystead.errors import OperatorError
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import read_endpoint
+from keystead.host.endpoint import read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
@@ -29,7 +29,7 @@ def root(tmp_path: Path) -> Path:
         text = (CONFIGURATION / f"{role}.toml").read_text().replace("DOMAIN", EXPECTED_INSTALLATION.domain)
         (configuration / f"{role}.toml").write_text(text.replace("REGION", EXPECTED_INSTALLATION.region))
     register = CredentialStore(HostDisk(state / "authentication"), SystemRandomness())
-    register.create_root(AccountId(EXPECTED_INSTALLATION.account_id))
+    register.create_root_user(AccountId(EXPECTED_INSTALLATION.account_id))
     return tmp_path
 
 
@@ -41,7 +41,7 @@ def test_the_installation_record_is_derived_from_the_configuration(root: Path, *
     if has_record:
         DataDirectory(state).complete_initialization(EXPECTED_INSTALLATION)
     assert complete_manual_install(root) == DataDirectory(state).read_installation() == EXPECTED_INSTALLATION
-    assert read_endpoint(state).url == "http://127.0.0.1:7600"
+    assert read_endpoint_file(state).url == "http://127.0.0.1:7600"
     assert (state / "run" / "module-2.sock").readlink() == Path("/run/keystead/module-2/socket")
     assert {path: path.read_bytes() for path in before} == before
     assert complete_manual_install(root) == EXPECTED_INSTALLATION

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from keystead.bootstrap.identity_trail import format_trail_directory_name
+from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.cli.app import run_cli
 from keystead.core.audit.reading import TrailReader
 from keystead.core.domain.quorum import QuorumRules
@@ -74,7 +74,7 @@ def test_a_truncated_trail_is_detected_through_the_identity_store(shell: Shell) 
     for name in ("ada", "bob", "eve"):
         shell("principal", "put", f"user/{name}")
     assert "authentication: part 1, uses 1 to 3, signed up to 3\n  operator " in shell("audit", "verify")
-    folder = shell.data / "authentication" / format_trail_directory_name(SERVICE.operator.id)
+    folder = shell.data / "authentication" / format_audit_trail_directory_name(SERVICE.operator.id)
     reader, whole = TrailReader(), (folder / "1.log").read_bytes()
     assert not list(reader.read(whole[: whole.index(b"principal-put")]))
     (folder / "1.log").write_bytes(whole[: reader.end])

@@ -64,7 +64,7 @@ def mock(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     data = tmp_path / "keystead-data"
     (data / "run").mkdir(parents=True)
-    endpoint.write_endpoint(data, endpoint.Endpoint(f"{server.url}/own", "us-east-1"))
+    endpoint.write_endpoint_file(data, endpoint.Endpoint(f"{server.url}/own", "us-east-1"))
     endpoint.write_credentials(data, endpoint.RootCredentials("AKIAROOT", "secret"))
     thread = threading.Thread(target=server.serve_forever, args=(0.005,))
     thread.start()

@@ -113,7 +113,7 @@ class Host:
             while not self.run(self.shipper.upload_next_segment()):
                 pass
         finally:
-            self.run(self.shipper.check_full_backup())
+            self.run(self.shipper.check_if_full_backup_is_needed())
 
     def create(self, *names):
         """Create keys, each in a journal entry of its own."""
@@ -331,7 +331,7 @@ def test_keys_are_shipped_while_the_users_cannot_be_read(host):
 
 def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host):
     token = host.domain.propose(AddDomainKey())
-    DomainTokenFiles(host.documents).publish_pending_token(token)
+    DomainTokenFiles(host.documents).write_pending_domain_token(token)
     host.domain.install(token)
     host.ship_each("b")
     assert host.restore()[0] == "ab"

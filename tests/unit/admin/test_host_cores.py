@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.provision.host_cores import replace_cores_field, set_cores
+from keystead.admin.provision.host_cores import replace_cores_field, set_cpu_core_count
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.config.schema import AuthenticationConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import load
@@ -28,7 +28,7 @@ def test_only_the_cores_line_changes(root: Path, capfd: pytest.CaptureFixture[st
     folder = root / "etc" / "keystead"
     before = {path: path.read_text().splitlines() for path in folder.iterdir()}
     for changed in (2, 0):
-        set_cores(root, 13, as_json=True)
+        set_cpu_core_count(root, 13, as_json=True)
         told = json.loads(capfd.readouterr().out)
         assert (told["front_ends"], told["authentication_services"], len(told["changed"])) == (6, 3, changed)
     for path, lines in before.items():
@@ -55,7 +55,7 @@ def test_nothing_changes_if_one_file_is_damaged_or_none_is_there(root: Path, tmp
     other = damaged.with_name("authentication.toml")
     before = other.read_text()
     with pytest.raises(OperatorError, match=r"cryptography\.toml is not TOML"):
-        set_cores(root, 4, as_json=True)
+        set_cpu_core_count(root, 4, as_json=True)
     assert other.read_text() == before
     with pytest.raises(NotFoundError, match="there is no configuration"):
-        set_cores(tmp_path / "elsewhere", 4, as_json=True)
+        set_cpu_core_count(tmp_path / "elsewhere", 4, as_json=True)

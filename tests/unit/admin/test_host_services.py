@@ -24,7 +24,7 @@ from keystead.host.config.schema import KmipConfiguration
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import read_endpoint
+from keystead.host.endpoint import read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis_document
@@ -96,7 +96,7 @@ def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[s
     at_once = make_host("at-once", *(option for service in services for option in INIT_OPTIONS[service]))
     assert read_configurations(later) == read_configurations(at_once)
     assert read_all(at_once).keys() <= read_all(later).keys()
-    assert read_endpoint(later / "var/lib/keystead") == read_endpoint(at_once / "var/lib/keystead")
+    assert read_endpoint_file(later / "var/lib/keystead") == read_endpoint_file(at_once / "var/lib/keystead")
 
 
 @pytest.mark.parametrize(

@@ -5,20 +5,20 @@ import pytest
 
 from keystead.admin.domain.modules import _verify_fingerprint
 from keystead.core.domain.state import RootSecretStorageKind
-from keystead.core.protocols.module_session.messages import GenesisSignatureResponse, PublicIdentity
+from keystead.core.protocols.module_session.messages import GenesisSignatureResponse, ModulePublicKeysResponse
 from keystead.errors import FormatError
 from tests.simulators.modules import ModuleDomain
 
 
 @pytest.fixture(scope="module")
-def identity() -> PublicIdentity:
+def identity() -> ModulePublicKeysResponse:
     """Return the answer of a module."""
     one = ModuleDomain(1).hosts[0].module.identity
     public = one.signing.public_key
-    return PublicIdentity(public.ed25519, public.mldsa65, one.sealing.public_key, one.slot, one.fingerprint)
+    return ModulePublicKeysResponse(public.ed25519, public.mldsa65, one.sealing.public_key, one.slot, one.fingerprint)
 
 
-def test_the_fingerprint_of_a_module_is_computed_from_its_keys(identity: PublicIdentity) -> None:
+def test_the_fingerprint_of_a_module_is_computed_from_its_keys(identity: ModulePublicKeysResponse) -> None:
     """The computed fingerprint equals the one in the module's log."""
     assert _verify_fingerprint(identity) == identity.fingerprint
 
@@ -34,7 +34,7 @@ def test_the_fingerprint_of_a_module_is_computed_from_its_keys(identity: PublicI
     ids=lambda shown: next(iter(shown)),
 )
 def test_keys_that_do_not_match_the_claimed_fingerprint_are_rejected(
-    identity: PublicIdentity, shown: dict[str, object]
+    identity: ModulePublicKeysResponse, shown: dict[str, object]
 ) -> None:
     """Otherwise an operator could confirm the wrong module."""
     with pytest.raises(FormatError, match="does not match its public keys"):

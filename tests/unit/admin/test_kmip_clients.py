@@ -19,7 +19,7 @@ from keystead.core.identities.client_certificates import MAX_CERTIFICATES_PER_US
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.principals import ClientCertificate
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.host.config.schema import KmipConfiguration, RegionWithDatabaseConfiguration
+from keystead.host.config.schema import KmipConfiguration, ServedRegionConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
@@ -42,7 +42,7 @@ def data_directory(tmp_path, monkeypatch):
     """Create the files of an installation at format level 4 that the commands use. No process runs."""
     monkeypatch.chdir(tmp_path)
     load_or_create_operator_key(DATA / "authentication" / "operator_key", "authentication", SystemRandomness())
-    open_store().create_root(AccountId("111122223333"))
+    open_store().create_root_user(AccountId("111122223333"))
     publish_data_format_level(HostDisk(DATA / "domain", public=True), 4)
 
 
@@ -218,7 +218,7 @@ def test_the_audit_trail_names_the_fingerprint():
 def test_the_client_gets_the_certificate_of_the_server_but_not_a_key_in_the_same_file(tmp_path, capsys):
     certificate, key = create_localhost_certificate(tmp_path)
     (DATA / "both.pem").write_text(key.read_text() + certificate.read_text())
-    region = RegionWithDatabaseConfiguration("us-east-1", "domain", "00", [], repository="")
+    region = ServedRegionConfiguration("us-east-1", "domain", "00", [], repository="")
     configuration = KmipConfiguration("", [region], "", "both.pem", "both.pem", port=1234)
     HostDisk(DATA / "run").write("kmip.toml", dump(configuration).encode())
     assert run_kmip_command("add-client", "nas", "--output", "nas", "--json") == 0

@@ -9,7 +9,7 @@ from keystead.admin.domain import modules, peers
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.modules import _confirm_fingerprint, _read_device_error, add_module
 from keystead.admin.domain.requests import RequestOptions
-from keystead.admin.recovery.commands import create_replacement_modules
+from keystead.admin.recovery.commands import create_replacements_for_lost_modules
 from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
 from keystead.host.service_names import read_hsm_configuration
@@ -36,7 +36,7 @@ def test_the_request_for_a_module_is_written_to_the_working_directory(
     data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The command changes its working directory, but prints a path that works in the caller's."""
-    (member,) = create_replacement_modules(data, read_domain(DomainDocumentLocation(data=data)).state)[:1]
+    (member,) = create_replacements_for_lost_modules(data, read_domain(DomainDocumentLocation(data=data)).state)[:1]
 
     shown = compute_module_fingerprint(member.identity, member.sealing, member.slot)
 

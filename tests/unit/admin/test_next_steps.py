@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.admin.status.next_steps import find_problems, find_systemd_service_problems
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.host.endpoint import SEPARATE_UNIX_USERS_MODE, SHARED_UNIX_USER_MODE
+from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.frontend.health import FrontEndHealth
 
@@ -67,7 +67,7 @@ PROBLEM_CASES: dict[str, tuple[dict[str, bool], DomainStatus | None, list[str]]]
 @pytest.mark.parametrize(("parts", "found", "expected"), PROBLEM_CASES.values(), ids=PROBLEM_CASES)
 def test_each_problem_has_a_next_step(parts: dict[str, bool], found: DomainStatus | None, expected: list[str]) -> None:
     """A command where there is one."""
-    told = list(find_problems(parts, found, DATA, SHARED_UNIX_USER_MODE))
+    told = list(find_problems(parts, found, DATA, SHARED_USER_ISOLATION))
     assert len(told) == len(expected)
     assert all(words in one.next_step for one, words in zip(told, expected, strict=True))
 
@@ -76,7 +76,7 @@ def test_next_steps_use_the_service_manager_if_it_runs_the_services() -> None:
     """``keystead up`` would refuse its data directory, which has no logs."""
 
     def steps(parts: dict[str, bool], found: Any) -> str:
-        return " ".join(one.next_step for one in find_problems(parts, found, DATA, SEPARATE_UNIX_USERS_MODE))
+        return " ".join(one.next_step for one in find_problems(parts, found, DATA, SEPARATE_USERS_ISOLATION))
 
     assert "systemctl start keystead.target" in steps({}, None)
     assert "journalctl -u keystead-cryptography" in steps({}, make_domain_status())
@@ -88,7 +88,7 @@ def test_removing_a_running_module_is_never_advised() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status(reachable=False)),
         DATA,
-        SEPARATE_UNIX_USERS_MODE,
+        SEPARATE_USERS_ISOLATION,
         running=["module-1"],
     )
     assert "although it runs" in told.what
@@ -102,7 +102,7 @@ def test_a_lost_host_is_one_problem() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1"), lost),
         DATA,
-        SEPARATE_UNIX_USERS_MODE,
+        SEPARATE_USERS_ISOLATION,
         ["host-b"],
     )
     assert "keystead domain request --data data remove-host --lost host-b" in told.next_step
@@ -114,7 +114,7 @@ def test_several_lost_hosts_are_removed_by_one_request() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1")),
         DATA,
-        SEPARATE_UNIX_USERS_MODE,
+        SEPARATE_USERS_ISOLATION,
         ["host-c", "host-b"],
     )
     assert told.next_step.endswith("remove-host --lost host-b host-c")
@@ -129,7 +129,7 @@ def test_abandoning_names_the_lost_modules_that_the_change_does_not_wait_for() -
         make_module_status("host-c-module-1", reachable=False),
         in_flight=3,
     )
-    _, told = find_problems(HEALTHY_FRONT_END, waiting, DATA, SEPARATE_UNIX_USERS_MODE, ["host-b", "host-c"])
+    _, told = find_problems(HEALTHY_FRONT_END, waiting, DATA, SEPARATE_USERS_ISOLATION, ["host-b", "host-c"])
     assert told.next_step.endswith("abandon --lost host-b-module-1 --lost host-c-module-1")
 
 
@@ -137,7 +137,7 @@ def test_abandoning_is_not_advised_once_all_have_promised() -> None:
     """The coordinator would deny it."""
     awaited = ModuleStatus(ModuleId(bytes(16)), "host-b-module-1", reachable=False, waited_for=True)
     spreading = replace(make_domain_status(awaited, in_flight=3), stage="spreading")
-    _, told = find_problems(HEALTHY_FRONT_END, spreading, DATA, SEPARATE_UNIX_USERS_MODE, ["host-b"])
+    _, told = find_problems(HEALTHY_FRONT_END, spreading, DATA, SEPARATE_USERS_ISOLATION, ["host-b"])
     assert "abandon" not in told.next_step
 
 
@@ -148,7 +148,7 @@ def test_a_pending_change_is_reported_with_the_modules_it_waits_for() -> None:
         HEALTHY_FRONT_END,
         make_domain_status(make_module_status("host-a-module-1"), lost, in_flight=3),
         DATA,
-        SEPARATE_UNIX_USERS_MODE,
+        SEPARATE_USERS_ISOLATION,
         ["host-b"],
     )
     assert told.what == "a change of the domain waits for host-b-module-1"

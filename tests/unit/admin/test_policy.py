@@ -127,7 +127,7 @@ def test_a_stored_principal_is_evaluated_with_its_attached_policies(
 ) -> None:
     """This covers policies, boundary and tags of a user, and a session of a role."""
     store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
-    store.create_root(AccountId("111122223333"))
+    store.create_root_user(AccountId("111122223333"))
     policy = (files / "identity").read_text()
     by_tag = policy.replace('"*"}', '"*", "Condition": {"StringEquals": {"aws:PrincipalTag/team": "red"}}}')
     role = Identity("arn:aws:iam::111122223333:role/team/app", "AROAAPP", (by_tag,), tags={"Team": "red"})
@@ -147,7 +147,7 @@ def test_the_data_directory_from_the_environment_is_used(
     """As with other commands. A principal that is not registered there can still be judged by the named policies."""
     monkeypatch.setenv("KEYSTEAD_DATA", str(files))
     store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
-    store.create_root(AccountId("111122223333"))
+    store.create_root_user(AccountId("111122223333"))
     store.replace_identities(
         put_identity(store.identities, Identity(USER, "AIDAALICE", ((files / "identity").read_text(),)))
     )
@@ -168,7 +168,7 @@ def test_the_policies_of_the_account_are_evaluated(files: Path, capsys: pytest.C
     assert _explain(files, "--account-policy", str(files / "account"), who=root) == ExitStatus.REFUSED
     assert "denied because no service control policy allows the kms:Decrypt action" in capsys.readouterr().out
     store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
-    store.create_root(AccountId("111122223333"))
+    store.create_root_user(AccountId("111122223333"))
     store.replace_identities(put_identity(store.identities, Identity(USER, "AIDAALICE", (policy,))))
     for policies, status in (((), ExitStatus.DONE), (((files / "account").read_text(),), ExitStatus.REFUSED)):
         store.replace_identities(put_identity(store.identities, Identity(root, "111122223333", policies)))

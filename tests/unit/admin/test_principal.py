@@ -127,10 +127,10 @@ def test_the_root_users_access_key_is_rotated_without_downtime(shell: Shell, dat
 def test_restored_data_gets_an_access_key_again(shell: Shell, data: Path) -> None:
     """That of a host in production keeps none in clear. Where each role has its user, it stays so."""
     (data / "credentials").unlink()
-    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.SEPARATE_UNIX_USERS_MODE)
-    endpoint.write_endpoint(data, reached)
+    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.SEPARATE_USERS_ISOLATION)
+    endpoint.write_endpoint_file(data, reached)
     assert not endpoint.should_store_credentials(data)
-    endpoint.write_endpoint(data, replace(reached, isolation=endpoint.SHARED_UNIX_USER_MODE))
+    endpoint.write_endpoint_file(data, replace(reached, isolation=endpoint.SHARED_USER_ISOLATION))
     assert "AWS_ACCESS_KEY_ID" not in endpoint.build_client_environment(data)
     made = shell.run_for_json("key", "root")
     assert endpoint.build_client_environment(data)["AWS_ACCESS_KEY_ID"] == made["AccessKeyId"]
@@ -220,7 +220,7 @@ def test_older_principals_can_be_reinstated(shell: Shell, data: Path, tmp_path_f
     shell.run_for_json("replace-keys")
     assert shell.run_for_json("reinstate", str(backup)) == {"principals": 2}
     assert shell.run_for_json("list")[1]["access_keys"] == [key]
-    CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root(AccountId("999999999999"))
+    CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root_user(AccountId("999999999999"))
     assert shell.run_for_exit_status("reinstate", str(other)) == ExitStatus.REFUSED
     assert len(shell.run_for_json("list")) == 2
 

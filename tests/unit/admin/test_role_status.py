@@ -62,7 +62,7 @@ def test_a_slow_service_is_not_reported_as_stopped(tmp_path: Path, listening: st
         front_end.bind(("127.0.0.1", 0))
         if listening == "front end":
             front_end.listen()
-        endpoint.write_endpoint(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
+        endpoint.write_endpoint_file(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
         report = asyncio.run(host_status._collect_status(tmp_path))  # noqa: SLF001 - what is printed
     expected = "the service does not run" if listening == "nothing" else "the service runs, but does not answer in time"
     assert (report.healthy, report.problems[0].what) == (False, expected)

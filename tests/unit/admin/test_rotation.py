@@ -20,8 +20,8 @@ from keystead.core.protocols.coordination import (
     Request,
     RotationAction,
     RotationCommand,
-    RotationCommandRequest,
     RotationStatus,
+    SignedRotationCommand,
     verify_rotation_command,
 )
 from keystead.errors import RotationDenied
@@ -75,7 +75,7 @@ class FakeCoordinator(ChannelHandler):
         """Do nothing."""
 
     def _answer(self, request: Request) -> RotationStatus | ErrorResponse:
-        if isinstance(request, RotationCommandRequest):
+        if isinstance(request, SignedRotationCommand):
             FakeCoordinator.orders.append(verify_rotation_command(request, KEY.public_key))
             if self.denies:
                 return ErrorResponse(RotationDenied.number, "no rotation is under way")

@@ -12,11 +12,11 @@ from keystead.core import metrics
 from keystead.core.protocols import monitoring
 from keystead.host import service_names
 from keystead.host.endpoint import (
-    SEPARATE_UNIX_USERS_MODE,
-    SHARED_UNIX_USER_MODE,
+    SEPARATE_USERS_ISOLATION,
+    SHARED_USER_ISOLATION,
     Endpoint,
     fetch_component_health,
-    write_endpoint,
+    write_endpoint_file,
 )
 
 
@@ -53,7 +53,7 @@ def test_the_service_is_queried_at_its_listening_address(tmp_path: Path, monkeyp
     monkeypatch.setattr(host_status, "fetch_component_health", working_parts)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
-    write_endpoint(tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1"))
+    write_endpoint_file(tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1"))
     assert asyncio.run(host_status._collect_status(tmp_path)).healthy  # noqa: SLF001 - what is printed
     assert asked == [("127.0.0.1", 7600)]
 
@@ -134,11 +134,11 @@ def test_an_outdated_identity_store_in_the_database_is_reported() -> None:
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
-        monitoring.MonitoringReport("", (metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(count),)) for count in (0, 1)
+        monitoring.MonitoringReport("", (metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(count),)) for count in (0, 1)
     )
-    assert "Set names" in host_status.warn_if_any_host_name_accepted(without, SEPARATE_UNIX_USERS_MODE)[0]
-    assert host_status.warn_if_any_host_name_accepted(with_names, SEPARATE_UNIX_USERS_MODE) == []
-    assert host_status.warn_if_any_host_name_accepted(without, SHARED_UNIX_USER_MODE) == []
+    assert "Set names" in host_status.warn_if_any_host_name_accepted(without, SEPARATE_USERS_ISOLATION)[0]
+    assert host_status.warn_if_any_host_name_accepted(with_names, SEPARATE_USERS_ISOLATION) == []
+    assert host_status.warn_if_any_host_name_accepted(without, SHARED_USER_ISOLATION) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:

@@ -25,7 +25,7 @@ from keystead.core.protocols.coordination import (
 )
 from keystead.errors import ProcessesTooOld
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import SEPARATE_UNIX_USERS_MODE, SHARED_UNIX_USER_MODE, Endpoint, write_endpoint
+from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATION, Endpoint, write_endpoint_file
 from keystead.host.terminal import ExitStatus
 from keystead.transport.unix import UnixNetwork
 
@@ -155,14 +155,14 @@ def test_processes_of_the_old_version_are_named(
 
 
 @pytest.mark.parametrize(
-    ("isolation", "noted"), [(SHARED_UNIX_USER_MODE, MAX_SUPPORTED_FORMAT_LEVEL), (SEPARATE_UNIX_USERS_MODE, 0)]
+    ("isolation", "noted"), [(SHARED_USER_ISOLATION, MAX_SUPPORTED_FORMAT_LEVEL), (SEPARATE_USERS_ISOLATION, 0)]
 )
 def test_older_versions_refuse_the_data_directory_afterwards(data: Path, isolation: str, noted: int) -> None:
     """Those of ``keystead up`` alone: it would run without its coordinator. Production hosts have no such command."""
     DataDirectory(data).complete_initialization(
         Installation(account_id="123456789012", region="us-east-1", domain="ab" * 32)
     )
-    write_endpoint(data, Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=isolation))
+    write_endpoint_file(data, Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=isolation))
     assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.DONE
     found = DataDirectory(data).read_installation()
     assert found is not None

@@ -358,7 +358,7 @@ def test_records_under_a_domain_key_that_is_being_added_are_backed_up(
 ) -> None:
     """Members that have it seal under it, while another is waited for."""
     token = rotated_directory.domain.propose(AddDomainKey())
-    DomainTokenFiles(rotated_directory.disk).publish_pending_token(token)
+    DomainTokenFiles(rotated_directory.disk).write_pending_domain_token(token)
     rotated_directory.domain.install(token)
     coming = rotated_directory.domain.state.newest_key_id
     rotated_directory.store_key("key", coming, coming)

@@ -9,7 +9,7 @@ import pytest
 
 from keystead.bootstrap.frontend import serve
 from keystead.errors import OperatorError
-from keystead.host.config.schema import CryptographyConfiguration, RegionWithDatabaseConfiguration
+from keystead.host.config.schema import CryptographyConfiguration, ServedRegionConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.persistence.engine import require_supported_database_schema
 from keystead.persistence.sqlite import connect_to_write, upgrade
@@ -29,9 +29,9 @@ def configuration(tmp_path: Path) -> CryptographyConfiguration:
     )
 
 
-def make_region_configuration(path: Path, **changed: Any) -> RegionWithDatabaseConfiguration:
+def make_region_configuration(path: Path, **changed: Any) -> ServedRegionConfiguration:
     """Return a region whose domain and repository do not exist."""
-    told = RegionWithDatabaseConfiguration(
+    told = ServedRegionConfiguration(
         "us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite")
     )
     return msgspec.structs.replace(told, **changed)

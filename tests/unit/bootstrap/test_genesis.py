@@ -90,11 +90,11 @@ def test_everyone_is_listed_and_has_signed() -> None:
 
     async def story(blank: BlankModules) -> None:
         encoded = await blank.initialize_domain(blank.pin)
-        state = genesis.verify_genesis(encoded)
+        state = genesis.verify_genesis_document(encoded)
         assert {member.name for member in state.members} == {"module-1", "module-2"}
         assert {one.name: frozenset(one.permissions) for one in state.operators} == PERMISSIONS
         assert state.rules == QuorumRules(
-            OperatorThreshold(2, tuple(sorted(state.get_operators_with(Permission.GOVERN))))
+            OperatorThreshold(2, tuple(sorted(state.get_operators_with_permission(Permission.GOVERN))))
         )
         for host in blank.domain.hosts:
             assert host.module.membership.installed_domain.state == state
@@ -108,7 +108,7 @@ def test_the_first_domain_key_is_requested_like_any_later_change() -> None:
 
     async def story(blank: BlankModules) -> None:
         encoded = await blank.initialize_domain(blank.pin)
-        state = genesis.verify_genesis(encoded)
+        state = genesis.verify_genesis_document(encoded)
         clock = blank.domain.clock
         token = await propose_first_domain_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
         successor = verify_next_domain_token(state, state.domain, token, clock.now())

@@ -2,20 +2,20 @@
 
 import os
 
-from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
+from keystead.bootstrap.identity_store_disk import DiskWithIdentityStoreCache, StoreFileCache
 
 NAME = "credentials.sealed"
 
 
 def test_an_unchanged_file_is_not_read_again(tmp_path):
     cache, content = StoreFileCache(tmp_path), b"a" * 100
-    assert IdentityStoreDisk(cache).read(NAME) is None
-    IdentityStoreDisk(cache).write(NAME, content)
-    assert IdentityStoreDisk(cache).read(NAME) is content
+    assert DiskWithIdentityStoreCache(cache).read(NAME) is None
+    DiskWithIdentityStoreCache(cache).write(NAME, content)
+    assert DiskWithIdentityStoreCache(cache).read(NAME) is content
 
 
 def test_another_file_with_the_same_inode_size_and_time_is_read(tmp_path):
-    disk, file = IdentityStoreDisk(StoreFileCache(tmp_path)), tmp_path / NAME
+    disk, file = DiskWithIdentityStoreCache(StoreFileCache(tmp_path)), tmp_path / NAME
     disk.write(NAME, b"a" * 100)
     before = file.stat()
     file.write_bytes(b"b" * 100)
@@ -24,7 +24,7 @@ def test_another_file_with_the_same_inode_size_and_time_is_read(tmp_path):
 
 
 def test_a_file_that_is_damaged_after_its_nonce_is_read(tmp_path):
-    disk = IdentityStoreDisk(StoreFileCache(tmp_path))
+    disk = DiskWithIdentityStoreCache(StoreFileCache(tmp_path))
     disk.write(NAME, b"a" * 100)
     (tmp_path / NAME).write_bytes(b"a" * 99)
     assert disk.read(NAME) == b"a" * 99

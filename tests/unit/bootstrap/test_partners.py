@@ -44,7 +44,7 @@ def test_a_partner_has_the_newest_state_in_its_documents(tmp_path: Path, domain:
     domain.publish(disk, 1)
     partners = TrustedRegions(write_partner_configuration(tmp_path, domain.state.domain.hex()))
     assert partners.get_domain_state(FAR) is None
-    assert not partners.is_known_to_exclude(NEAR)  # not read yet
+    assert not partners.is_region_untrusted(NEAR)  # not read yet
     partners.refresh()
     first = partners.get_domain_state(FAR)
     assert first is not None
@@ -53,7 +53,7 @@ def test_a_partner_has_the_newest_state_in_its_documents(tmp_path: Path, domain:
     partners.refresh()
     assert partners.get_domain_state(FAR) == domain.state
     assert partners.get_domain_state(NEAR) is None
-    assert [partners.is_known_to_exclude(one) for one in (NEAR, FAR)] == [True, False]
+    assert [partners.is_region_untrusted(one) for one in (NEAR, FAR)] == [True, False]
 
 
 def test_only_the_pinned_domain_is_accepted_as_a_partner(tmp_path: Path, domain: ModuleDomain) -> None:
@@ -63,7 +63,7 @@ def test_only_the_pinned_domain_is_accepted_as_a_partner(tmp_path: Path, domain:
     with pytest.raises(OperatorError, match="does not contain a valid chain of tokens"):
         partners.refresh()
     assert partners.get_domain_state(FAR) is None
-    assert not partners.is_known_to_exclude(NEAR)
+    assert not partners.is_region_untrusted(NEAR)
 
 
 def test_a_module_keeps_running_without_partners_and_logs_the_error_once(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from keystead.admin.recovery.commands import (
     MIN_PASSPHRASE_LENGTH,
     begin_recovery,
     choose_passphrase,
-    create_replacement_modules,
+    create_replacements_for_lost_modules,
     list_modules_added_by_recovery,
     read_passphrases,
     select_recovery_member,
@@ -71,7 +71,7 @@ class RecoverySetup:
         promises = self.domain.collect_install_promises(token)
         self.domain.install(token)
         givers = [host.module.identity.id for host in self.domain.hosts]
-        self.documents.publish_installed_token(
+        self.documents.write_installed_domain_token(
             self.domain.state.version, token, dict(zip(givers, promises, strict=True))
         )
 
@@ -120,7 +120,7 @@ def test_an_older_copy_of_the_medium_cannot_take_over(recovery_setup: RecoverySe
         offer = member.propose_sealing_key().offer
     recovery_setup.change(RenewSealingKey(offer))
     with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
-        assert member.confirm_sealing_key_destruction().attestation
+        assert member.confirm_sealing_keys_are_destroyed().attestation
     with (
         pytest.raises(ForbiddenError, match="older copy"),
         load_offline_module(tmp_path / "copy", recovery_setup.view, make_passphrase()),
@@ -147,7 +147,7 @@ def test_a_recovery_member_rejects_documents_older_than_those_it_has_seen(
 def test_a_token_without_its_promises_is_not_followed(recovery_setup: RecoverySetup) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
     view = recovery_setup.view
-    recovery_setup.documents.publish_installed_token(
+    recovery_setup.documents.write_installed_domain_token(
         recovery_setup.domain.state.version + 1, recovery_setup.domain.propose(AddDomainKey()), {}
     )
     with (
@@ -168,19 +168,19 @@ class InterruptedDocuments(DomainTokenFiles):
         super().__init__(place.disk)
         self.when = when
 
-    def publish_pending_token(self, token: bytes) -> None:
+    def write_pending_domain_token(self, token: bytes) -> None:
         """Store a token, or fail."""
         if self.when == "before the token is kept":
             raise DiskRemovedError
-        super().publish_pending_token(token)
+        super().write_pending_domain_token(token)
         if self.when == "after the token is kept":
             raise DiskRemovedError
 
-    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def write_installed_domain_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish a token, or fail."""
         if self.when == "before it is published":
             raise DiskRemovedError
-        super().publish_installed_token(version, token, promises)
+        super().write_installed_domain_token(version, token, promises)
         raise DiskRemovedError
 
 
@@ -271,7 +271,7 @@ def test_new_modules_are_created_once_and_must_be_in_the_data_directory(
     """Their names are new. A request from another directory, or of another kind, is refused."""
     state, data = recovery_setup.domain.state, tmp_path / "data"
     (data / "module-2").mkdir(parents=True)
-    made_here = create_replacement_modules(data, state)
+    made_here = create_replacements_for_lost_modules(data, state)
     assert [one.name for one in made_here] == ["module-3", "module-4"]
     members = tuple(
         sorted(

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap.security_module import load_attestation_verifier
-from keystead.core.operations.recipients import UnconfiguredAttestationVerifier
+from keystead.core.operations.recipients import RejectAllAttestationVerifier
 from keystead.errors import OperatorError
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.attestation import Platform
@@ -15,7 +15,7 @@ NOW = 1_790_000_000_000
 
 def test_no_attestation_is_trusted_without_a_root_certificate() -> None:
     """This is the default."""
-    assert isinstance(load_attestation_verifier([], SystemRandomness()), UnconfiguredAttestationVerifier)
+    assert isinstance(load_attestation_verifier([], SystemRandomness()), RejectAllAttestationVerifier)
 
 
 def test_root_certificates_from_several_files_are_trusted(tmp_path: Path) -> None:

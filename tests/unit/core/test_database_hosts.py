@@ -14,7 +14,7 @@ from keystead.core.database_hosts import (
     list_trusted_hosts,
     plan_membership_change,
 )
-from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME, SERVER_CERTIFICATE_COMMON_NAME
+from keystead.core.protocols.introductions import DATABASE_SERVER_COMMON_NAME, POSTGRESQL_USER_NAME
 from keystead.errors import Refusal
 from keystead.primitives import certificates, pinned_certificates
 from tests.simulators.database_hosts import SimulatedHost, make_domain_state
@@ -59,16 +59,16 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
     ).make_signed_introduction(),
     "with an address that adds a member": lambda: B.make_signed_introduction(address="b:1,x=https://x"),
     "with clients that are servers": lambda: B.make_signed_introduction(
-        client_certificate=make_certificate(SERVER_CERTIFICATE_COMMON_NAME)
+        client_certificate=make_certificate(DATABASE_SERVER_COMMON_NAME)
     ),
     "with the organization of another host": lambda: B.make_signed_introduction(
         client_certificate=make_certificate(POSTGRESQL_USER_NAME, A)
     ),
     "with two certificates in one": lambda: B.make_signed_introduction(
-        server_certificate=make_certificate(SERVER_CERTIFICATE_COMMON_NAME) * 2
+        server_certificate=make_certificate(DATABASE_SERVER_COMMON_NAME) * 2
     ),
     "with an authority": lambda: B.make_signed_introduction(
-        server_certificate=certificates.create_self_signed([SERVER_CERTIFICATE_COMMON_NAME], 0)[0]
+        server_certificate=certificates.create_self_signed([DATABASE_SERVER_COMMON_NAME], 0)[0]
     ),
     "with no certificate": lambda: B.make_signed_introduction(server_certificate=b"stops every etcd"),
 }

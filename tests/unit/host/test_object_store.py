@@ -16,7 +16,7 @@ from keystead.host import object_store
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import is_s3_port_healthy
 from keystead.host.seaweedfs_executable import SeaweedFsBuild
-from keystead.host.synchronous_files import is_synchronous
+from keystead.host.synchronous_files import are_writes_synchronous
 from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
@@ -73,7 +73,11 @@ def test_directories_of_an_older_version_get_synchronous_writes(
     object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
     Path("reference").mkdir()
     subprocess.run(["chattr", "+S", "reference"], capture_output=True, check=False)
-    assert is_synchronous(names) == is_synchronous(Path("reference")) == (not object_store.check_durability())
+    assert (
+        are_writes_synchronous(names)
+        == are_writes_synchronous(Path("reference"))
+        == (not object_store.check_durability())
+    )
 
 
 def test_the_change_log_of_the_object_store_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

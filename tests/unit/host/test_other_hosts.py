@@ -11,7 +11,7 @@ from keystead.host.config.other_hosts import (
     PeerHost,
     PeerHostAddresses,
     add_other_hosts,
-    exclude_hosts,
+    exclude_hosts_from_configuration,
     load_config_with_peer_addresses,
     read_discovered_hosts,
 )
@@ -100,8 +100,8 @@ def test_a_front_end_can_do_without_a_host() -> None:
     """It goes on with the services of its own host, and of all others."""
     more = msgspec.structs.replace(PEER_HOSTS, hosts=[*PEER_HOSTS.hosts, PeerHost("host-c", "c:1", ["module-1"])])
     front_end = add_other_hosts(build_configurations(PRODUCTION_SETTINGS)["cryptography"], more)
-    left = exclude_hosts(front_end, {"host-b"})  # type: ignore[arg-type]
+    left = exclude_hosts_from_configuration(front_end, {"host-b"})  # type: ignore[arg-type]
     assert left.regions[0].remote_modules == ["unix:/run/link/host-c/module-1"]
     assert left.remote_authentication == ["unix:/run/link/host-c/authentication"]
     assert left.regions[0].modules
-    assert exclude_hosts(left, {"host-x"}) == left
+    assert exclude_hosts_from_configuration(left, {"host-x"}) == left

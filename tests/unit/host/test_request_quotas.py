@@ -7,7 +7,7 @@ import pytest
 from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.errors import OperatorError
-from keystead.host.config.request_quotas import compute_rates, compute_shared_rate, parse_options
+from keystead.host.config.request_quotas import compute_rate_of_shared_quota, compute_rates, parse_options
 
 
 def test_default_rates_apply_without_options() -> None:
@@ -36,9 +36,12 @@ def test_a_shared_quota_has_the_same_rate_when_computed_separately() -> None:
     """For a process that counts only one."""
     for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE_REQUESTS_QUOTA}=3"]):
         chosen = parse_options(options)
-        assert compute_shared_rate(chosen, KEY_STORE_REQUESTS_QUOTA) == compute_rates(chosen)[KEY_STORE_REQUESTS_QUOTA]
+        assert (
+            compute_rate_of_shared_quota(chosen, KEY_STORE_REQUESTS_QUOTA)
+            == compute_rates(chosen)[KEY_STORE_REQUESTS_QUOTA]
+        )
     with pytest.raises(OperatorError, match="there is no request quota Encrypt"):
-        compute_shared_rate({"Encrypt": 5.0}, KEY_STORE_REQUESTS_QUOTA)
+        compute_rate_of_shared_quota({"Encrypt": 5.0}, KEY_STORE_REQUESTS_QUOTA)
 
 
 PROBLEMS = {

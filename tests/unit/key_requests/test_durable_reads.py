@@ -8,7 +8,7 @@ import pytest
 from keystead.core.keys.record import AliasChange, KeyTransaction
 from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.identifiers import AliasName
-from keystead.key_requests.records_cache import DURABLE_READ_TIMEOUT_SECONDS
+from keystead.key_requests.records_cache import DATABASE_REPLICATION_TIMEOUT_SECONDS
 from tests.simulators.loop import simulate
 from tests.unit.services.frontend import fakes
 from tests.unit.services.frontend.fakes import ACCOUNT, CONTENT_TYPE, KEY, REGION, FrontEnd
@@ -47,7 +47,7 @@ def test_requests_for_unconfirmed_material_share_one_read_and_time_out():
         commits.released.set()
         assert (await front_end.call("Encrypt", ENCRYPT_BODY)).status == 200
 
-    simulate(script, 1, 2 * DURABLE_READ_TIMEOUT_SECONDS)
+    simulate(script, 1, 2 * DATABASE_REPLICATION_TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize(
@@ -69,4 +69,4 @@ def test_a_retry_that_finds_its_change_is_acknowledged_only_once_the_change_is_d
         commits.released.set()
         assert (await front_end.call("", body, headers=headers)).status == 200
 
-    simulate(script, 1, 2 * DURABLE_READ_TIMEOUT_SECONDS)
+    simulate(script, 1, 2 * DATABASE_REPLICATION_TIMEOUT_SECONDS)

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from keystead.core.keys.record import AliasChange, KeyTransaction
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.module_session.work import (
-    BATCH_UNFINISHED_CODE,
     MAX_KEY_STORE_CALLS_PER_REQUEST,
     NOT_READY_ERROR_CODE,
+    PARTIAL_BATCH_STATUS_CODE,
     WorkItem,
     WorkItemResult,
 )
@@ -115,7 +115,7 @@ def test_the_parts_of_a_batch_are_combined_into_one_response() -> None:
         body = ({"KeyId": "the key"} if begin == 2 else {}) | {"Items": items[begin:end]}
         change = KeyTransaction((fakes.make_key_update(item.keys[0], b"head 1"),)) if begin == 0 else None
         return replace(
-            make_success(item, json.dumps(body).encode(), change), code=BATCH_UNFINISHED_CODE if end < 5 else ""
+            make_success(item, json.dumps(body).encode(), change), code=PARTIAL_BATCH_STATUS_CODE if end < 5 else ""
         )
 
     async def script(at: FrontEnd) -> None:
@@ -131,7 +131,7 @@ def test_the_parts_of_a_batch_are_combined_into_one_response() -> None:
 
 def test_retrying_a_part_of_a_batch_does_not_repeat_earlier_parts() -> None:
     """Otherwise the client would get their results twice, in place of those of other items."""
-    codes = iter((BATCH_UNFINISHED_CODE, NOT_READY_ERROR_CODE, ""))
+    codes = iter((PARTIAL_BATCH_STATUS_CODE, NOT_READY_ERROR_CODE, ""))
 
     def answer(item: WorkItem) -> WorkItemResult:
         code, begin = next(codes), int.from_bytes(b"".join(item.key_store_responses), "big")
@@ -160,7 +160,7 @@ def test_an_error_ends_a_batch() -> None:
         at.modules.answer = lambda item: (
             make_failure(item, "ThrottlingException")
             if item.key_store_responses
-            else replace(make_success(item, unfinished), code=BATCH_UNFINISHED_CODE)
+            else replace(make_success(item, unfinished), code=PARTIAL_BATCH_STATUS_CODE)
         )
         headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 2}).encode()

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RewrapWriter, RotationRepository
-from keystead.core.keys.repository import DomainKeyWriteControl, KeyReader, KeyWriter
+from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RewrappedKeyWriter, RotationRepository
+from keystead.core.keys.repository import KeyReader, KeyWriter, WriteFenceForDomainKeys
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database, upgrade
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
 from keystead.persistence.rotations import SqlRotationRepository
 from tests.postgresql import PostgresqlServer, running_server
@@ -32,9 +32,9 @@ class Ports:
 
     reader: KeyReader
     writer: KeyWriter
-    fence: DomainKeyWriteControl
+    fence: WriteFenceForDomainKeys
     resting: KeysToRewrapReader
-    rewrap: RewrapWriter
+    rewrap: RewrappedKeyWriter
     rotations: RotationRepository
     close: Callable[[], Awaitable[None]] = close_nothing
     """Must be called on the event loop that used the ports."""
@@ -74,7 +74,7 @@ def make_ports(database: Database) -> Ports:
     return Ports(
         SqlKeyReader(database),
         SqlKeyWriter(database, KEY_QUOTA),
-        SqlDomainKeyWriteControl(database),
+        SqlWriteFenceForDomainKeys(database),
         SqlKeysToRewrapReader(database),
         SqlRewrapWriter(database),
         SqlRotationRepository(database),

@@ -12,7 +12,7 @@ from keystead.identifiers import KeyId
 from keystead.persistence import copying
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
 from tests.unit.persistence.test_keys import OLD, make_new_key_change
 
@@ -35,7 +35,7 @@ def test_a_copy_is_written_sequentially(
 
     async def copied() -> list[tuple[KeyId, bytes]]:
         async with open_database_context(url) as database:
-            await SqlDomainKeyWriteControl(database).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(database).allow_writes(OLD, 1)
             await SqlKeyWriter(database).apply(
                 KeyTransaction(tuple([make_new_key_change(key) for key in reversed(ids)]))
             )

@@ -37,11 +37,11 @@ def test_a_token_that_is_there_is_not_written_again() -> None:
     """A coordinator publishes every version at its start; one that was changed is put right."""
     disk = MemoryDisk(SeededRandomness(1, "public"))
     documents = DomainTokenFiles(disk)
-    documents.publish_installed_token(1, b"token", {})
+    documents.write_installed_domain_token(1, b"token", {})
     disk.cut_power_at(1)
-    documents.publish_installed_token(1, b"token", {})
+    documents.write_installed_domain_token(1, b"token", {})
     with pytest.raises(PowerCut):
-        documents.publish_installed_token(1, b"another", {})
+        documents.write_installed_domain_token(1, b"another", {})
 
 
 def test_an_empty_directory_proves_nothing() -> None:

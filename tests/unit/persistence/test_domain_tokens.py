@@ -18,7 +18,7 @@ from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.persistence.database import Database
 from keystead.persistence.domain_tokens import SqlTokenRepository, is_database_unused
 from keystead.persistence.engine import open_database, open_database_context
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl
+from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
 from tests.postgresql import PostgresqlServer
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.unit.persistence.conftest import ENGINES
@@ -198,7 +198,7 @@ def test_only_leftovers_of_the_same_first_start_are_removed(repository: str) -> 
         async with open_database_context(repository) as database:
             assert await is_database_unused(database, None)
             tokens = SqlTokenRepository(database)
-            await SqlDomainKeyWriteControl(database).allow_writes(DomainKeyId(b"k" * 16), 1)
+            await SqlWriteFenceForDomainKeys(database).allow_writes(DomainKeyId(b"k" * 16), 1)
             await tokens.save_submitted_domain_token(make_submission(FIRST, 1, GENESIS))
             await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):

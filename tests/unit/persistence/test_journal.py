@@ -66,7 +66,7 @@ class Host:
 
     async def catch_up(self):
         for _ in range(1000):
-            if not await self.keeper.update():
+            if not await self.keeper.run_maintenance():
                 return
         pytest.fail("the keeper never finishes its work")
 
@@ -174,8 +174,8 @@ def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(cluster_
         drop = change_request.DropDomainKey(OLD, (), ())
         for change in (drop, change_request.AddDomainKey()):  # the drop itself must notice the loss
             with pytest.raises(InstallationDenied, match="changes are missing from the database"):
-                await cluster.a.keeper.reject_domain_change_after_data_loss(change)
-        await cluster.a.keeper.reject_domain_change_after_data_loss(change_request.RemoveHost((), (bytes(16),)))
+                await cluster.a.keeper.reject_change_if_data_was_lost(change)
+        await cluster.a.keeper.reject_change_if_data_was_lost(change_request.RemoveHost((), (bytes(16),)))
 
     cluster_runner(script)
 

@@ -37,7 +37,7 @@ def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
         try:
             await first.acquire()
             waiting = asyncio.create_task(second.acquire())
-            keeping = asyncio.create_task(first.renew_until_lost())
+            keeping = asyncio.create_task(first.keep_renewing_lease())
             while second.other_holder != "one":  # noqa: ASYNC110 - it only looks from time to time
                 await asyncio.sleep(0)
             assert not waiting.done()
@@ -46,7 +46,7 @@ def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
             await waiting
             with pytest.raises(LeaseLost):
                 await first.write(add)
-            await first.renew_until_lost()
+            await first.keep_renewing_lease()
             assert (await first.fetch(COUNT_DOMAIN_KEYS_SQL))[0][0] == 0
             await second.write(add)
             assert (await first.fetch(COUNT_DOMAIN_KEYS_SQL))[0][0] == 1
@@ -69,7 +69,7 @@ def test_a_restarted_holder_does_not_wait(repository: str, name: str, *, is_cont
             await restarted.acquire()
             with pytest.raises(LeaseLost):
                 await former.write(add)
-            await former.renew_until_lost()
+            await former.keep_renewing_lease()
             await restarted.write(add)
         finally:
             await former.close()

@@ -14,7 +14,7 @@ from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
 from keystead.persistence.engine import is_postgresql_url, open_database_context, upgrade
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from keystead.persistence.postgresql import connect, translate_statement
 from keystead.persistence.sqlite import connect_to_write
 from tests.postgresql import PostgresqlServer
@@ -64,7 +64,7 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
         lambda place: (REGION, "somebody", place, PAGE_SIZE),
     ),
     "sweep": (key_reader.SELECT_METADATA_PAGE, lambda place: (place, PAGE_SIZE)),
-    "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE_SIZE)),
+    "find pending replication": (key_reader.SELECT_KEYS_AWAITING_REPLICATION, lambda place: (place, PAGE_SIZE)),
     "list keys to rewrap": (
         rewrapping.SELECT_KEYS_PAGE,
         lambda place: (OLD, place, PAGE_SIZE, OLD, place, PAGE_SIZE, PAGE_SIZE),
@@ -121,7 +121,7 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 async def _add_originals(repository: str) -> None:
     async with open_database_context(repository) as database:
         for domain_key in (OLD, NEW):
-            await SqlDomainKeyWriteControl(database).allow_writes(domain_key, 1)
+            await SqlWriteFenceForDomainKeys(database).allow_writes(domain_key, 1)
         token = KeyTokenChange(1, OLD, b"token")
         originals = [
             KeyChange(KeyId(f"{place}"), account, REGION, b"", b"head", OLD, (token,), {POLICY_ATTACHMENT: b"{}"})

@@ -29,7 +29,7 @@ from keystead.persistence.engine import (
     upgrade,
 )
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter, require_domain_key_allows_writes
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys, require_writable_domain_key
 from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -75,16 +75,16 @@ def test_the_fence_closes_after_the_writes_that_passed_it(url: str) -> None:
     has_passed, may_end = asyncio.Event(), asyncio.Event()
 
     async def slow(transaction: Transaction) -> None:
-        await require_domain_key_allows_writes(OLD, transaction)
+        await require_writable_domain_key(OLD, transaction)
         has_passed.set()
         await may_end.wait()
 
     async def script() -> None:
         async with open_database_twice(url) as (one, other):
-            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(one).allow_writes(OLD, 1)
             writing = asyncio.create_task(one.write(slow))
             await has_passed.wait()
-            fencing = asyncio.create_task(SqlDomainKeyWriteControl(other).block_writes(OLD))
+            fencing = asyncio.create_task(SqlWriteFenceForDomainKeys(other).block_writes(OLD))
             await wait_for_blocked_transaction(one)
             assert not fencing.done()
             may_end.set()
@@ -128,7 +128,7 @@ def test_new_keys_of_an_account_share_commits(url: str) -> None:
 
     async def script() -> None:
         async with open_database_twice(url) as (one, other):
-            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(one).allow_writes(OLD, 1)
             writers = SqlKeyWriter(one, 50), SqlKeyWriter(other, 50)
             written = [writer.apply(make_new_key_change(number)) for number, writer in enumerate(writers * 16)]
             assert await asyncio.gather(*written) == [None] * 32
@@ -240,7 +240,7 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
 
         async def script(patience: pytest.MonkeyPatch) -> None:
             async with open_database_twice(url) as (one, _):
-                await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
+                await SqlWriteFenceForDomainKeys(one).allow_writes(OLD, 1)
                 await SqlKeyWriter(one).apply(make_new_key_change(1))
                 await asyncio.to_thread(server.stop)
                 patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
@@ -368,7 +368,7 @@ def test_a_standby_takes_over_with_all_acknowledged_changes() -> None:
     async def script(server: PostgresqlServer, standby: PostgresqlServer) -> None:
         both = f"postgresql://keystead@/postgres?host={server.directory},{standby.directory}"
         async with open_database_twice(both) as (one, _):
-            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(one).allow_writes(OLD, 1)
             assert await one.list_lagging_replicas() == []
             await SqlKeyWriter(one).apply(make_new_key_change(1))
             await asyncio.to_thread(server.stop)
@@ -554,7 +554,7 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
     async def script() -> None:
         await require_supported_database_schema(url)
         async with open_database_context(server.format_url(name)) as owner, open_database_context(url) as database:
-            await SqlDomainKeyWriteControl(owner).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(owner).allow_writes(OLD, 1)
             await SqlKeyWriter(owner).apply(make_new_key_change())
             reader = SqlKeyReader(database)
             assert await reader.get_record(KeyId("key-0")) is not None

@@ -10,7 +10,7 @@ from shutil import copytree
 
 import pytest
 
-from keystead.bootstrap.identity_trail import open_identity_trail
+from keystead.bootstrap.identity_trail import open_authentication_audit_trail
 from keystead.bootstrap.runtime.process import ENABLE_FAILPOINTS_VARIABLE, FAILPOINT_VARIABLE
 from keystead.core.failpoints import DurableWriteKind, FailpointPosition
 from keystead.core.identities.principals import Identity, put_identity, remove_identity
@@ -21,11 +21,11 @@ from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import DATA_FORMAT_LEVEL_FILE
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import list_key_file_names
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_sealed_store
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.changes import lock_identity_store_for_rollback
+from keystead.services.authentication.changes import lock_to_restore_old_version
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, change_identity_store, read_host_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
@@ -49,7 +49,7 @@ def hosts(repository, tmp_path):
     """Return the folders of two hosts that share a register."""
     first, second = tmp_path / "first", tmp_path / "second"
     with change_identity_store(first, repository) as credentials:
-        credentials.create_root(ACCOUNT)
+        credentials.create_root_user(ACCOUNT)
     copytree(first, second)
     return first, second
 
@@ -88,8 +88,8 @@ def test_an_identity_store_whose_key_is_lost_can_be_replaced(repository, hosts):
     with pytest.raises(UnknownSealingKey):
         list_user_names(left, repository)
     with (
-        open_identity_trail(left, KEY, left) as trail,
-        lock_identity_store_for_rollback(
+        open_authentication_audit_trail(left, KEY, left) as trail,
+        lock_to_restore_old_version(
             HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
         ) as (
             credentials,
@@ -149,7 +149,7 @@ def test_a_kill_at_any_step_of_a_replacement_loses_nothing(repository, hosts):
 async def read_store_from_database(repository):
     """Return the register in the database."""
     async with open_database_context(repository) as database:
-        return await fetch_sealed_store(database, IDENTITY_STORE_NAME)
+        return await fetch_encrypted_file(database, IDENTITY_STORE_NAME)
 
 
 def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):

@@ -22,7 +22,7 @@ from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, Wr
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.persistence import rewrapping
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl
+from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
 from keystead.persistence.rewrapping import (
     COUNT_KEYS_SKIPPED_BY_REWRAP_SQL,
     COUNT_KEYS_TO_REWRAP_SQL,
@@ -211,7 +211,7 @@ def test_a_batch_reports_whether_other_writers_are_waiting(database: Path, monke
 
     async def script() -> list[bool]:
         used = SqliteDatabase(database)
-        await SqlDomainKeyWriteControl(used).allow_writes(NEW, 2)
+        await SqlWriteFenceForDomainKeys(used).allow_writes(NEW, 2)
         rewrap = SqlRewrapWriter(used)
         alone = await rewrap.rewrap(1, (), 7)
         monkeypatch.setattr(WriteQueue, "acquire", wait_before_another)

@@ -43,7 +43,7 @@ def test_a_replaced_key_is_gone_and_opens_nothing(keyed):
         assert len(read_keys_from_disk(disk)) == 1
         assert not read_keys_from_disk(disk) & former
         assert open_file_on_disk(disk).read() == AFTER
-        assert file.parse_generation(file.ciphertext) == (generation if keyed else generation - 1)
+        assert file.parse_generation_number(file.ciphertext) == (generation if keyed else generation - 1)
         stolen = MemoryDisk(SeededRandomness(0, "thief"))
         for name, content in copy.items():
             stolen.write(name, content)
@@ -87,7 +87,7 @@ def test_a_file_that_was_published_alone_opens_after_a_kill():
         file.save_under_new_key(AFTER)
     again = open_file_on_disk(disk, 3)
     assert again.read() == BEFORE
-    again.replace_from_peer(published[0])
+    again.replace_with_copy_from_peer(published[0])
     assert open_file_on_disk(disk).read() == AFTER
     assert len(read_keys_from_disk(disk)) == 1
 
@@ -101,7 +101,7 @@ def test_a_file_from_another_host_comes_with_its_key():
         disk = make_disk(BEFORE)
         disk.cut_power_at(cut)
         try:
-            open_file_on_disk(disk, 2).replace_from_peer(theirs.ciphertext, theirs.key)
+            open_file_on_disk(disk, 2).replace_with_copy_from_peer(theirs.ciphertext, theirs.key)
         except PowerCut:
             assert open_file_on_disk(disk).read() in (BEFORE, AFTER)
         else:
@@ -109,7 +109,7 @@ def test_a_file_from_another_host_comes_with_its_key():
     assert open_file_on_disk(disk).read() == AFTER
     unchanged = disk.snapshot()
     with pytest.raises(SealError):
-        open_file_on_disk(disk).replace_from_peer(theirs.ciphertext, open_file_on_disk(make_disk(BEFORE)).key)
+        open_file_on_disk(disk).replace_with_copy_from_peer(theirs.ciphertext, open_file_on_disk(make_disk(BEFORE)).key)
     assert disk.snapshot() == unchanged
 
 

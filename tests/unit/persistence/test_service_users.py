@@ -16,7 +16,7 @@ from keystead.persistence import engine, postgresql, schema, service_users
 from keystead.persistence.database import Database
 from keystead.persistence.domain_progress import SqlDomainStatusReader
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
@@ -36,7 +36,7 @@ def test_a_service_logs_in_as_its_own_user_once_the_agent_enables_it(tmp_path: P
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
     assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
-    (tmp_path / service_users.FLAG_FILE_FOR_PER_SERVICE_USERS).touch()
+    (tmp_path / service_users.SERVICE_USERS_ENABLED_FILE).touch()
     (server,) = postgresql.list_server_urls(url)
     assert server.startswith("postgresql://keystead_storage@host-a:7602/")
     assert server.count("users%2Fstorage.pem") == 2
@@ -58,16 +58,16 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
             grants = PrivilegeManager(superuser)
             assert not await grants.has_grants()
             assert [
-                await grants.grant_if_tables_changed(),
-                await grants.grant_if_tables_changed(),
+                await grants.grant_privileges_if_tables_changed(),
+                await grants.grant_privileges_if_tables_changed(),
                 await grants.has_grants(),
             ] == [True, False, True]
             server.query("CREATE TABLE copy (LIKE aliases INCLUDING ALL); DROP TABLE aliases")
             server.query("ALTER TABLE copy RENAME TO aliases")
-            assert await grants.grant_if_tables_changed()
+            assert await grants.grant_privileges_if_tables_changed()
         async with log_in(server, "coordinator") as database:
             assert [tuple(row) for row in await database.fetch("SELECT CAST(current_user AS TEXT)")] == [("keystead",)]
-            await SqlDomainKeyWriteControl(database).allow_writes(OLD, 1)
+            await SqlWriteFenceForDomainKeys(database).allow_writes(OLD, 1)
         async with log_in(server, "cryptography") as database:
             await use_as_front_end(database)
         async with log_in(server, "storage") as database:

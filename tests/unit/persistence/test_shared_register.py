@@ -75,7 +75,7 @@ def test_a_running_service_knows_the_access_keys_of_other_hosts(repository: str,
     (tmp_path / "second").mkdir()
     copy(tmp_path / "first" / "credentials.key", tmp_path / "second")
     second = CredentialStore(HostDisk(tmp_path / "second"), SystemRandomness())
-    access_key_id, _ = first.create_root(AccountId("111122223333"))
+    access_key_id, _ = first.create_root_user(AccountId("111122223333"))
 
     async def script(database: Database) -> None:
         for credentials in (first, second):

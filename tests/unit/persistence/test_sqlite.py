@@ -22,7 +22,7 @@ from keystead.persistence import key_writer as sqlite_writing
 from keystead.persistence import sqlite as sql
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from keystead.persistence.sqlite import SqliteDatabase, connect_to_read
 
 ACCOUNT = AccountId("111122223333")
@@ -60,7 +60,7 @@ def test_keys_with_pending_replication_are_found_without_a_full_scan(database: P
     """Its index has nothing else."""
     connection = connect_to_read(database)
     plan = connection.execute(
-        f"EXPLAIN QUERY PLAN {sqlite_reading.SELECT_PENDING_REPLICATION_PAGE}", ("", 1)
+        f"EXPLAIN QUERY PLAN {sqlite_reading.SELECT_KEYS_AWAITING_REPLICATION}", ("", 1)
     ).fetchall()
     assert [step for *_, step in plan] == ["SEARCH keys USING INDEX unsettled_keys (key_id>?)"]
 
@@ -106,7 +106,7 @@ def test_a_locked_database_is_unavailable_and_then_serves_again(
         writer = SqlKeyWriter(keys)
         other = sql.connect_to_write(database)
         try:
-            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
             other.execute("BEGIN IMMEDIATE")
             with pytest.raises(RepositoryUnavailable, match="SQLITE_BUSY"):
                 await writer.apply(make_new_key_change())
@@ -139,7 +139,7 @@ def test_a_full_disk_is_unavailable_changes_nothing_and_heals(database: Path) ->
         writer = SqlKeyWriter(keys)
         reader = SqlKeyReader(keys)
         try:
-            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
             with simulate_full_disk(64 * 1024), pytest.raises(RepositoryUnavailable):
                 await writer.apply(make_new_key_change(token=bytes(1024 * 1024)))
             assert await reader.count_keys() == 0
@@ -158,7 +158,7 @@ def test_a_value_that_the_database_rejects_does_not_affect_other_writes(database
         keys = SqliteDatabase(database)
         writer = SqlKeyWriter(keys)
         try:
-            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
             results = await asyncio.gather(
                 writer.apply(make_new_key_change(head=bytes(8 * 1024 * 1024))),
                 writer.apply(make_new_key_change()),
@@ -198,7 +198,7 @@ def test_a_value_of_another_type_is_refused(database: Path, edit: str) -> None:
 
     async def script() -> None:
         keys = SqliteDatabase(database)
-        await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
+        await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
         await SqlKeyWriter(keys).apply(make_new_key_change())
         await keys.writer_thread.submit(lambda connection: connection.execute(edit).close())
         with pytest.raises(RecordError):
@@ -213,7 +213,7 @@ def test_an_alias_of_another_type_is_refused(database: Path) -> None:
 
     async def script() -> None:
         keys = SqliteDatabase(database)
-        await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
+        await SqlWriteFenceForDomainKeys(keys).allow_writes(DOMAIN_KEY, 1)
         await SqlKeyWriter(keys).apply(make_new_key_change())
         edit = "INSERT INTO aliases VALUES (?, ?, 'alias/a', x'00')"
         await keys.writer_thread.submit(
@@ -271,7 +271,7 @@ def test_a_read_only_user_sees_the_writes_of_others() -> None:
         assert reader.stdin is not None
         assert reader.stdout is not None
         async with open_database_context(str(path)) as database:
-            await SqlDomainKeyWriteControl(database).allow_writes(DOMAIN_KEY, 1)
+            await SqlWriteFenceForDomainKeys(database).allow_writes(DOMAIN_KEY, 1)
             for file in path.parent.iterdir():
                 file.chmod(0o444)
             path.parent.chmod(0o555)

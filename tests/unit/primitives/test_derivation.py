@@ -10,7 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.primitives.labels import DomainSeparationLabel
-from keystead.primitives.sealing import MAX_DERIVED_BYTES, derive_block, derive_key_material, prepare_key_for_derivation
+from keystead.primitives.sealing import (
+    MAX_DERIVED_BYTES,
+    derive_64_bytes,
+    derive_key_material,
+    prepare_key_for_derivation,
+)
 
 
 @given(
@@ -38,8 +43,8 @@ def test_prepared_keys_derive_the_same_block(key: bytes, label: DomainSeparation
     out = bytearray(MAX_DERIVED_BYTES)
     derive_key_material(key, label, context, out)
     ready = prepare_key_for_derivation(key)
-    derive_block(ready, DomainSeparationLabel.SELF_TEST, b"something else")
-    assert out == derive_block(key, label, context) == derive_block(ready, label, context)
+    derive_64_bytes(ready, DomainSeparationLabel.SELF_TEST, b"something else")
+    assert out == derive_64_bytes(key, label, context) == derive_64_bytes(ready, label, context)
 
 
 def test_every_input_matters() -> None:

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import (
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.tokens.key_token import PRIVATE_KEY_BYTE_RANGE_BY_SPEC
+from keystead.core.tokens.key_token import PRIVATE_KEY_SIZES_BY_SPEC
 from keystead.errors import FormatError, SealError, SignatureError
 from keystead.primitives import private_keys, public_keys
 from keystead.primitives.private_keys import RSA_BITS, PrivateKey
@@ -28,7 +28,7 @@ CURVES = {
     "ECC_NIST_P521": (ec.SECP521R1(), 66),
     "ECC_SECG_P256K1": (ec.SECP256K1(), 32),
 }
-SEED_BASED_SPECS = tuple(spec for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC if spec not in RSA_BITS)
+SEED_BASED_SPECS = tuple(spec for spec in PRIVATE_KEY_SIZES_BY_SPEC if spec not in RSA_BITS)
 
 
 class ScriptedRandomness:
@@ -53,7 +53,7 @@ def test_material_is_determined_by_the_random_generator(spec: str) -> None:
         private_keys.generate(spec, ScriptedRandomness()) as one,
         private_keys.generate(spec, ScriptedRandomness()) as other,
     ):
-        assert len(one) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC[spec]
+        assert len(one) in PRIVATE_KEY_SIZES_BY_SPEC[spec]
         assert one.equals(other)
         assert private_keys.derive_public_key(spec, one.view) == private_keys.derive_public_key(spec, other.view)
 
@@ -84,7 +84,7 @@ def test_the_library_reads_every_scalar(spec: str, data: st.DataObject) -> None:
 def test_an_rsa_key_is_stored_as_pkcs_8() -> None:
     """With a valid size and the usual exponent."""
     material = private_keys.generate_rsa("RSA_2048")
-    assert len(material) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC["RSA_2048"]
+    assert len(material) in PRIVATE_KEY_SIZES_BY_SPEC["RSA_2048"]
     assert private_keys.export_pkcs8("RSA_2048", material) == material
     ciphertext = public_keys.encrypt(
         private_keys.derive_public_key("RSA_2048", material), "RSAES_OAEP_SHA_1", bytearray(b"ab")
@@ -194,7 +194,7 @@ def test_keys_of_another_spec_are_not_imported(spec: str, encoded: bytes) -> Non
 @given(st.binary(max_size=300))
 def test_arbitrary_bytes_are_not_imported(encoded: bytes) -> None:
     """Also with a valid beginning."""
-    for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC:
+    for spec in PRIVATE_KEY_SIZES_BY_SPEC:
         for beginning in (b"", b"\x30\x81\x87\x02\x01\x00\x30"):
             with pytest.raises(FormatError):
                 private_keys.import_pkcs8(spec, beginning + encoded)
@@ -213,7 +213,7 @@ def test_an_inconsistent_rsa_key_is_not_imported(flipped: int) -> None:
 @pytest.mark.slow
 def test_material_from_elsewhere_is_checked() -> None:
     """For its length, the range of a scalar, and consistent numbers."""
-    for spec in PRIVATE_KEY_BYTE_RANGE_BY_SPEC:
+    for spec in PRIVATE_KEY_SIZES_BY_SPEC:
         rsa_key = spec in RSA_BITS
         made = (
             Secret.from_buffer(bytearray(load_fixed_private_key(spec=spec)))

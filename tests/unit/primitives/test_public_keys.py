@@ -17,7 +17,7 @@ from keystead.primitives.public_keys import (
     SPKI_PREFIX_PATTERN,
     has_algorithm_identifier,
 )
-from keystead.primitives.wrapping import validate_suspension_public_key
+from keystead.primitives.wrapping import validate_owner_public_key
 
 KEYS: dict[bytes, Any] = {
     EC_PUBLIC_KEY_OID: ec.generate_private_key(ec.SECP521R1()),
@@ -48,7 +48,7 @@ def test_keys_of_other_algorithms_are_not_parsed() -> None:
     for read in (
         PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").derive_shared_secret,
         load_recipient_key,
-        validate_suspension_public_key,
+        validate_owner_public_key,
     ):
         with pytest.raises(FormatError, match="expected algorithm"):
             read(DIFFIE_HELLMAN)

@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.wrapping import generate_suspension_key, unwrap_suspension_key, validate_suspension_public_key
+from keystead.primitives.wrapping import generate_suspension_key, unwrap_suspension_key, validate_owner_public_key
 from tests.simulators.fixed_rsa_keys import load_fixed_private_key, load_fixed_public_key
 
 
@@ -15,9 +15,7 @@ def test_the_owner_unwraps_the_key(spec: str) -> None:
     """Each wrapped key is a new one."""
     public = load_fixed_public_key("alice", spec)
     (first, lock), (second, _) = (generate_suspension_key(public, SystemRandomness()) for _ in range(2))
-    with unwrap_suspension_key(
-        load_fixed_private_key("alice", spec), lock, validate_suspension_public_key(public)
-    ) as key:
+    with unwrap_suspension_key(load_fixed_private_key("alice", spec), lock, validate_owner_public_key(public)) as key:
         assert key.equals(first)
         assert not key.equals(second)
 
@@ -27,11 +25,11 @@ def test_another_private_key_has_its_own_error() -> None:
     _, lock = generate_suspension_key(load_fixed_public_key("bob"), SystemRandomness())
     with pytest.raises(FormatError, match="not the private key of the owner"):
         unwrap_suspension_key(
-            load_fixed_private_key("bob"), lock, validate_suspension_public_key(load_fixed_public_key("alice"))
+            load_fixed_private_key("bob"), lock, validate_owner_public_key(load_fixed_public_key("alice"))
         )
     with pytest.raises(SealError):
         unwrap_suspension_key(
-            load_fixed_private_key("alice"), lock, validate_suspension_public_key(load_fixed_public_key("alice"))
+            load_fixed_private_key("alice"), lock, validate_owner_public_key(load_fixed_public_key("alice"))
         )
 
 
@@ -44,7 +42,7 @@ def _encode_rsa_public_key(modulus: int) -> bytes:
 def test_invalid_moduli_are_refused(modulus: int) -> None:
     """The library encrypts with some of them, and fails for others."""
     with pytest.raises(FormatError, match="small factor"):
-        validate_suspension_public_key(_encode_rsa_public_key(modulus))
+        validate_owner_public_key(_encode_rsa_public_key(modulus))
 
 
 def test_public_keys_need_their_canonical_form() -> None:
@@ -60,4 +58,4 @@ def test_public_keys_need_their_canonical_form() -> None:
     )
     for other in (for_signatures, load_der_public_key(public).public_bytes(Encoding.DER, PublicFormat.PKCS1)):
         with pytest.raises(FormatError, match="SubjectPublicKeyInfo"):
-            validate_suspension_public_key(other)
+            validate_owner_public_key(other)

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from keystead.core.protocols.introductions import SERVER_CERTIFICATE_COMMON_NAME
+from keystead.core.protocols.introductions import DATABASE_SERVER_COMMON_NAME
 from keystead.errors import FormatError
 from keystead.host.system import HostDisk
 from keystead.persistence import service_users
@@ -38,7 +38,9 @@ def start_agents(root: Path) -> list[ClientCertificates]:
 
 def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_ones(tmp_path: Path) -> None:
     issued = []
-    for role in [name for name in service_users.DATABASE_SERVICES if name != "kmip"]:  # most hosts have none
+    for role in [
+        name for name in service_users.SERVICES_WITH_DATABASE_ACCESS if name != "kmip"
+    ]:  # most hosts have none
         path = service_users.locate_certificate(tmp_path / A.name, role)
         issued.append(pinned_certificates.generate(A.signer.hex(), service_users.format_user_name(role))[0])
         HostDisk(path.parent).write(path.name, issued[-1])
@@ -66,7 +68,7 @@ def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_
 @pytest.mark.parametrize(
     ("organization", "user"),
     [
-        (A.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME),
+        (A.signer.hex(), DATABASE_SERVER_COMMON_NAME),
         (A.signer.hex(), "keystead_coordinator"),
         (B.signer.hex(), "keystead_storage"),
     ],

@@ -68,7 +68,7 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
             asyncio.run(
                 restarted.run(Mock(side_effect=[state, EOFError]), lambda: dict.fromkeys(others.split(), ""), bool)
             )
-        return restarted.list_takeover_hosts()
+        return restarted.list_hosts_voting_on_failover()
 
     both, reduced = replace(make_domain_state(A, B), version=2), replace(make_domain_state(A), version=3)
     assert (

@@ -16,7 +16,7 @@ from keystead.core.database_takeover import TIMELINES_SKIPPED_ON_PROMOTION, Take
 from keystead.errors import PeerUnavailable
 from keystead.services.database.cluster_records import ClusterStateStore
 from keystead.services.database.etcd import EtcdKeyValue
-from keystead.services.database.skipped_timelines import TimelineSkipper
+from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
 from keystead.services.database.takeover import (
     MAX_POLLS_WAITING_FOR_FAILOVER,
     POLLS_BEFORE_FENCING,
@@ -71,7 +71,7 @@ class Standby:
         self.fields: dict[str, Any] = {}
         self.wal_directory = directory / name / "postgresql" / "pg_wal"
         self.wal_directory.mkdir(parents=True)
-        self.timelines = TimelineSkipper(directory / name)
+        self.timelines = PostgresqlTimelinePlaceholders(directory / name)
         self.can_store_fence = True
         self._arguments = (name, ClusterStateStore(name, etcd), self, self.timelines, Mock())
         self.start_agent(is_fenced=False)
@@ -266,7 +266,7 @@ def test_placeholders_replace_no_real_timeline_and_stay_once_one_follows(cluster
         (standby.wal_directory / f"{timeline:08X}.history").write_text("real")
     standby.timelines.prepare_placeholder_files(2, 11)
     standby.run_pre_promote()
-    standby.timelines.remove_unused()
+    standby.timelines.remove_unused_files()
     is_real = {path.stem[-1]: path.read_text() == "real" for path in standby.wal_directory.iterdir()}
     assert is_real == {"2": True, "3": False, "4": True}
 

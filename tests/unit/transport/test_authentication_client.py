@@ -25,7 +25,7 @@ from keystead.services.authentication.authenticator import MODULES_UNREACHABLE_E
 from keystead.transport.clients.authentication_client import (
     BATCH_FLUSH_THRESHOLD_REQUESTS,
     MAX_BATCH_REQUESTS,
-    MIN_REQUESTS_FOR_SECOND_BATCH,
+    MIN_REQUESTS_TO_SEND_IMMEDIATELY,
     REQUEST_TIMEOUT_SECONDS,
     AuthenticationClient,
 )
@@ -127,8 +127,10 @@ def test_a_batch_is_sent_as_soon_as_it_is_large_enough() -> None:
             assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
             return wire.batches[before:]
 
-        many = [client.authenticate(REQUEST) for _ in range(2 * MIN_REQUESTS_FOR_SECOND_BATCH + MAX_BATCH_REQUESTS + 1)]
-        assert wire.batches == [MIN_REQUESTS_FOR_SECOND_BATCH, MIN_REQUESTS_FOR_SECOND_BATCH]
+        many = [
+            client.authenticate(REQUEST) for _ in range(2 * MIN_REQUESTS_TO_SEND_IMMEDIATELY + MAX_BATCH_REQUESTS + 1)
+        ]
+        assert wire.batches == [MIN_REQUESTS_TO_SEND_IMMEDIATELY, MIN_REQUESTS_TO_SEND_IMMEDIATELY]
         assert await answered(many) == [MAX_BATCH_REQUESTS, 1]
         assert await answered([client.authenticate(REQUEST)]) == [1]
 
@@ -186,13 +188,13 @@ def test_a_second_batch_is_sent_when_enough_requests_are_queued() -> None:
         network = SingleChannelNetwork()
         client = await _connect_client(network)
         answers = []
-        for number in range(1 + 2 * MIN_REQUESTS_FOR_SECOND_BATCH):
+        for number in range(1 + 2 * MIN_REQUESTS_TO_SEND_IMMEDIATELY):
             answers.append(client.authenticate(REQUEST))
             await asyncio.sleep(0.001)
             assert network.wire.batches == (
-                [1] if number < MIN_REQUESTS_FOR_SECOND_BATCH else [1, MIN_REQUESTS_FOR_SECOND_BATCH]
+                [1] if number < MIN_REQUESTS_TO_SEND_IMMEDIATELY else [1, MIN_REQUESTS_TO_SEND_IMMEDIATELY]
             )
-        for number, size in enumerate((1, MIN_REQUESTS_FOR_SECOND_BATCH, MIN_REQUESTS_FOR_SECOND_BATCH), 1):
+        for number, size in enumerate((1, MIN_REQUESTS_TO_SEND_IMMEDIATELY, MIN_REQUESTS_TO_SEND_IMMEDIATELY), 1):
             network.deny_batch(number, size)
         assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
         assert not network.wire.is_closed

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.backoff import MAX_RECONNECT_DELAY_SECONDS, Backoff
 from keystead.core.ports import Buffer, Channel, ChannelHandler
-from keystead.core.protocols.module_session.connection import SessionOwner
+from keystead.core.protocols.module_session.connection import SessionOperatorAndExpiry
 from keystead.core.protocols.module_session.messages import Identify, Negotiate
 from keystead.errors import FormatError, PeerUnavailable
 from keystead.transport.modules.module_client import CALL_TIMEOUT_SECONDS, CONNECT_TIMEOUT_SECONDS, ModuleClient
@@ -138,7 +138,7 @@ def test_one_lagging_module_does_not_invalidate_a_new_session(young: bool) -> No
         assert world.pool.live_count == 1
         assert (await world.pool.submit(make_item("still served"), SEALED_PROOF_KEY)).body == b"still served"
 
-    def _refuse(operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
+    def _refuse(operator_key_token: bytes) -> tuple[SessionOperatorAndExpiry, bytes]:
         raise FormatError("not yet")
 
     run_pool_scenario(story)

@@ -10,7 +10,7 @@ from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
     ErrorResponse,
     Identify,
-    PublicIdentity,
+    ModulePublicKeysResponse,
     encode_reply,
 )
 from keystead.errors import PeerUnavailable, SessionExpired
@@ -127,10 +127,10 @@ def test_a_response_that_nobody_waits_for_is_dropped() -> None:
         await asyncio.sleep(0.1)
         for number, name in ((1, "first"), (2, "second")):
             connection.on_channel_message(
-                encode_reply(number, PublicIdentity(bytes(32), b"", b"", RootSecretStorageKind.FILE, name))
+                encode_reply(number, ModulePublicKeysResponse(bytes(32), b"", b"", RootSecretStorageKind.FILE, name))
             )
         answer = await second
-        assert isinstance(answer, PublicIdentity)
+        assert isinstance(answer, ModulePublicKeysResponse)
         assert answer.fingerprint == "second"
         assert not channel.closed
 
@@ -147,7 +147,7 @@ def test_a_draining_connection_closes_after_its_last_response() -> None:
         connection.drain()
         assert not channel.closed
         connection.on_channel_message(
-            encode_reply(1, PublicIdentity(bytes(32), b"", b"", RootSecretStorageKind.FILE, ""))
+            encode_reply(1, ModulePublicKeysResponse(bytes(32), b"", b"", RootSecretStorageKind.FILE, ""))
         )
         assert channel.closed
         await call

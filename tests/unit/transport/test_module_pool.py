@@ -28,8 +28,8 @@ from keystead.transport.modules.module_pool import (
     MAX_BATCHING_DELAY_SECONDS,
     MAX_FRAME_CONTENT_BYTES,
     MAX_WORK_ITEM_ATTEMPTS,
-    MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH,
-    MIN_SECONDS_TO_AVOID_SLOW_MODULE,
+    MIN_REQUESTS_TO_SEND_IMMEDIATELY,
+    MIN_SLOW_MODULE_BACKOFF_SECONDS,
     REMOTE_PROBE_INTERVAL_SECONDS,
     SLOW_RESPONSE_THRESHOLD_SECONDS,
     WORK_ITEM_TIMEOUT_SECONDS,
@@ -58,9 +58,9 @@ def test_an_item_is_answered_with_its_own_outcome() -> None:
 @pytest.mark.parametrize(
     ("together", "frames"),
     [
-        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH - 1, 1),
-        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH, 1),
-        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH + 1, 2),
+        (MIN_REQUESTS_TO_SEND_IMMEDIATELY - 1, 1),
+        (MIN_REQUESTS_TO_SEND_IMMEDIATELY, 1),
+        (MIN_REQUESTS_TO_SEND_IMMEDIATELY + 1, 2),
     ],
 )
 def test_items_submitted_together_share_a_frame(together: int, frames: int) -> None:
@@ -112,7 +112,7 @@ def test_one_module_is_used_while_it_keeps_up() -> None:
 
 @pytest.mark.parametrize(
     ("waiting", "round_trips"),
-    [(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH - 1, 2), (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH, 1)],
+    [(MIN_REQUESTS_TO_SEND_IMMEDIATELY - 1, 2), (MIN_REQUESTS_TO_SEND_IMMEDIATELY, 1)],
 )
 def test_frames_are_pipelined_if_enough_items_are_queued(waiting: int, round_trips: int) -> None:
     """Fewer wait until the frame under way returns, and travel with whoever comes meanwhile."""
@@ -143,7 +143,7 @@ def test_a_module_that_is_late_gets_no_second_frame() -> None:
             await asyncio.gather(
                 *[
                     world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
-                    for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+                    for number in range(MIN_REQUESTS_TO_SEND_IMMEDIATELY)
                 ]
             )
         assert not late.done()
@@ -259,12 +259,12 @@ def test_a_lost_module_loses_no_item(end: str) -> None:
         begun = world.loop.time()
         asked = [
             world.pool.submit(make_item(str(number)), SEALED_PROOF_KEY)
-            for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+            for number in range(MIN_REQUESTS_TO_SEND_IMMEDIATELY)
         ]
         getattr(world.processes[preferred], end)()
         answers = await asyncio.gather(*asked)
         assert [answer.body for answer in answers] == [
-            b"%d" % number for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+            b"%d" % number for number in range(MIN_REQUESTS_TO_SEND_IMMEDIATELY)
         ]
         assert world.loop.time() - begun < FRAME_TIMEOUT_SECONDS + 0.5
         assert [module.frames for module in world.modules.values()].count(1) == 2
@@ -675,7 +675,7 @@ def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None
                 await submit_sequentially(world, 1)
                 await asyncio.sleep(0.1)
             pauses.append(
-                round((world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / MIN_SECONDS_TO_AVOID_SLOW_MODULE)
+                round((world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / MIN_SLOW_MODULE_BACKOFF_SECONDS)
             )
         assert pauses == [1, 2, 4]
 

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.identity_trail import format_trail_directory_name, open_identity_trail
+from keystead.bootstrap.identity_trail import format_audit_trail_directory_name, open_authentication_audit_trail
 from keystead.bootstrap.runtime.service_config import load_operator_identity
-from keystead.core.audit.identity_events import IdentityAuditEvent, build_host_event
+from keystead.core.audit.identity_events import IdentityAuditEvent, build_event_for_local_action
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY
@@ -24,7 +24,7 @@ _UNSET_LOGIN_UID: Final = 2**32 - 1
 
 def get_current_trail_name(data: Path) -> str:
     """Return the name of the directory in which the authentication service currently writes its audit trail."""
-    return format_trail_directory_name(_load_service_identity(data).operator)
+    return format_audit_trail_directory_name(_load_service_identity(data).operator)
 
 
 def _load_service_identity(data: Path) -> OperatorIdentity:
@@ -38,12 +38,12 @@ def open_audit_trail_for_command(data: Path, command: str) -> Iterator[tuple[Ide
 
     Raises OperatorError if the key that signs the trail is missing.
     """
-    with open_identity_trail(
+    with open_authentication_audit_trail(
         data / service_names.AUTHENTICATION_SERVICE, _load_service_identity(data).key, data / DOMAIN_DIRECTORY
     ) as trail:
         yield (
             trail,
-            build_host_event(
+            build_event_for_local_action(
                 RequestIdGenerator(SystemRandomness()).generate(),
                 _get_login_name(),
                 f"principal-{command}",

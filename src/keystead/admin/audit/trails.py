@@ -17,7 +17,7 @@ import msgspec
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.output.formatting import format_time, parse_duration
-from keystead.bootstrap.identity_trail import format_trail_directory_name
+from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.domain.state import DomainState, Permission
@@ -34,7 +34,7 @@ from keystead.services.archiver.archives import Archive
 _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
 """Operations that the authentication service performs on the identity store on its own initiative."""
 _AUDIT_FILE_SUFFIX: Final = ".log"
-_FIRST_RECORD_SEARCH_BYTES: Final = 64 * 1024
+_BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
 _INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
     "what follows was changed, or the module died while it wrote it and has done nothing since"
@@ -148,7 +148,9 @@ def _has_records_older_than(time_ms: int, read: ReadAuditFile) -> bool:
     if not time_ms:
         return False
     with suppress(Refusal):
-        return any(entry.time < time_ms for entry in islice(TrailReader().read(read(_FIRST_RECORD_SEARCH_BYTES)), 1))
+        return any(
+            entry.time < time_ms for entry in islice(TrailReader().read(read(_BYTES_TO_READ_FOR_FIRST_RECORD)), 1)
+        )
     return False
 
 
@@ -161,7 +163,7 @@ def find_trails(
     """
     if directories:
         local_trails = find_copied_trails(directories)
-    elif archive and not _has_installation(data):
+    elif archive and not _is_initialized_data_directory(data):
         local_trails = {}
     else:
         local_trails = find_local_trails(data)
@@ -206,7 +208,7 @@ def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -
         beginning = parts[first](-1)
         if trail.startswith(derive_writer_id(read_header(beginning)).hex()):
             common = archive.list_audit_file_numbers(trail, first - 1)
-            return bool(common) and archiving.is_last_or_next_file_in_archive(
+            return bool(common) and archiving.is_file_consistent_with_archive(
                 beginning, archiving.verify_audit_file(archive.read(trail, common[0]))
             )
     return False
@@ -220,7 +222,7 @@ def _build_archive_error(error: PeerUnavailable) -> UnreachableError:
     return UnreachableError(f"cannot read the archive: {error}", "check its address and your credentials")
 
 
-def _has_installation(data: Path) -> bool:
+def _is_initialized_data_directory(data: Path) -> bool:
     return data.is_dir() and data_directory.DataDirectory(data).read_installation() is not None
 
 
@@ -230,7 +232,7 @@ def find_local_trails(data: Path) -> dict[str, Path]:
     Covers all current and former security modules, and the authentication service. Raises NotFoundError if ``data``
     contains no installation.
     """
-    if not _has_installation(data):
+    if not _is_initialized_data_directory(data):
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
             "specify its data directory with --data, or a copied trail with --trail",
@@ -325,7 +327,7 @@ def verify_trails(
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
     has_documents = source.directory is not None or not (
-        directories or (archive and not _has_installation(source.data))
+        directories or (archive and not _is_initialized_data_directory(source.data))
     )
     states = _read_domain_states(source) if has_documents else ()
     for trail in trails:
@@ -449,7 +451,7 @@ def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition)
 
     Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``.
     """
-    directory_name = format_trail_directory_name(end.operator)
+    directory_name = format_audit_trail_directory_name(end.operator)
     matching = [
         candidate
         for candidate in trails

@@ -45,7 +45,7 @@ _BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ.backup"
 _BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z.backup"
 _MAX_LISTED_LOST_KEYS: Final = 100
 """Further lost keys are only counted."""
-_SELECT_LOST_KEYS: Final = """
+_KEYS_MISSING_FROM_BACKUP_SQL: Final = """
     SELECT 'key ' || key_id FROM main.keys WHERE key_id NOT IN (SELECT key_id FROM backup.keys)
     UNION
     SELECT 'newer key material of key ' || key_id FROM main.key_tokens AS token
@@ -249,7 +249,7 @@ def _find_lost_keys(copy: Path, against: Path) -> list[str]:
             with closing(connect_to_read(repository)) as connection:
                 require_unmodified_schema(connection)
                 connection.execute("ATTACH ? AS backup", (backup,))
-                rows = connection.execute(_SELECT_LOST_KEYS)
+                rows = connection.execute(_KEYS_MISSING_FROM_BACKUP_SQL)
                 listed = [loss for (loss,) in rows.fetchmany(_MAX_LISTED_LOST_KEYS)]
                 more = sum(1 for _ in rows)
     except (sqlite3.Error, RepositoryUnavailable) as error:
@@ -328,8 +328,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
             f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_OBJECT_BACKUP_DOCS_HINT}"
         )
         if any(
-            PurePosixPath(file.path).name == state_files.STARTING_POINT_FOR_RESTORE_FILE
-            for file in summary.manifest.files
+            PurePosixPath(file.path).name == state_files.REPLAY_START_POSITION_FILE for file in summary.manifest.files
         ):
             print_message(f"{_CONTINUOUS_BACKUP_OFF_WARNING}. To restore later changes too, use --changes-from")
         print_message(f"restored; next: {format_start_command(data)}")

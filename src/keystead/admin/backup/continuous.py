@@ -15,7 +15,7 @@ from keystead.admin.backup.replay import ReplayOptions
 from keystead.admin.output.formatting import format_command
 from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store
 from keystead.core import journal
-from keystead.core.backup_segments import STREAM_KEY_BYTES, derive_stream_id
+from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
 from keystead.host import open_directories, service_names
 from keystead.host.config.toml_io import load
@@ -97,7 +97,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     Raises OperatorError.
     """
     _require_installation(data)
-    has_units = continuous_units.require_systemd_or_keystead_up(data)
+    has_units = continuous_units.check_whether_systemd_runs_services(data)
     if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL_FOR_JOURNAL:
         raise ForbiddenError(
             "continuous backup is unavailable until the upgrade is finished",
@@ -113,7 +113,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
         s3=read_s3_settings(s3_settings),
         written=HostClock().now(),
-        register_copies=str(continuous_units.DIRECTORY_FOR_COPIED_FILES) if has_copies else None,
+        register_copies=str(continuous_units.ENCRYPTED_STORE_COPY_DIRECTORY) if has_copies else None,
     )
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
@@ -142,7 +142,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
 def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
-    has_units = continuous_units.require_systemd_or_keystead_up(data)
+    has_units = continuous_units.check_whether_systemd_runs_services(data)
     with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
         open_directories.remove_files(directory_fd, state_files.HOST_ONLY_FILES)
     if has_units:
@@ -157,7 +157,7 @@ def _require_installation(data: Path) -> None:
 
 
 def _generate_backup_encryption_key() -> bytes:
-    key = bytearray(STREAM_KEY_BYTES)
+    key = bytearray(BACKUP_ENCRYPTION_KEY_BYTES)
     SystemRandomness().fill(key)
     return bytes(key)
 
@@ -169,7 +169,7 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
     if resolved.is_relative_to(data.resolve()):
         raise UsageError(f"{target} is inside the data directory", "choose a directory on another disk or host")
     if has_units:
-        continuous_units.require_visible_to_coordinator(resolved)
+        continuous_units.require_directory_inside_sandbox(resolved)
     return str(resolved)
 
 

@@ -18,7 +18,7 @@ from keystead.host.safe_paths import read_regular_file, write_new_file
 from keystead.persistence import sqlite
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.services.coordinator.continuous_backup.state_files import (
     BackupProgress,
     BackupSettings,
@@ -74,7 +74,7 @@ def store_replay_starting_point(copy: Path, start: RestoreStartingPoint | None) 
 
     This replaces any such record that an earlier restore left in the directory.
     """
-    path = copy / service_names.COORDINATOR_SERVICE / state_files.STARTING_POINT_FOR_RESTORE_FILE
+    path = copy / service_names.COORDINATOR_SERVICE / state_files.REPLAY_START_POSITION_FILE
     path.unlink(missing_ok=True)
     if start is not None:
         path.parent.mkdir(exist_ok=True)
@@ -111,11 +111,11 @@ def build_full_backup_record(
         taken=taken,
         checkpoint=EMPTY_JOURNAL_CHECKPOINT if newest is None else Checkpoint(*newest),
         domain_parts=state_files.list_ids_in_domain_state(state),
-        register_keys=state_files.list_store_key_ids(dict(_read_encrypted_store_files(copy))),
+        register_keys=state_files.get_key_ids_of_encrypted_files(dict(_read_encrypted_store_files(copy))),
     )
 
 
 def _read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:
-    for name, service in SERVICE_BY_ENCRYPTED_STORE.items():
+    for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
         if (path := data / service / format_sealed_file_name(name)).exists():
             yield name, path.read_bytes()

@@ -11,9 +11,9 @@ from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.config import production
 from keystead.persistence.sealed_file import format_sealed_file_name
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 
-DIRECTORY_FOR_COPIED_FILES: Final = production.RUNTIME_DIRECTORY / "register-copies"
+ENCRYPTED_STORE_COPY_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
 """Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
 _DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
@@ -58,7 +58,7 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 """
 
 
-def require_systemd_or_keystead_up(data: Path) -> bool:
+def check_whether_systemd_runs_services(data: Path) -> bool:
     """Return True if systemd runs the services, and False if the command ``keystead up`` runs them.
 
     Raises ForbiddenError for other deployments, such as containers, which do not support continuous backup.
@@ -73,7 +73,7 @@ def require_systemd_or_keystead_up(data: Path) -> bool:
     return True
 
 
-def require_visible_to_coordinator(directory: Path) -> None:
+def require_directory_inside_sandbox(directory: Path) -> None:
     """Raise UsageError if the coordinator's systemd sandbox would prevent it from writing to a directory."""
     if (
         any(directory.is_relative_to(hidden) for hidden in _SANDBOX_HIDDEN_DIRECTORIES)
@@ -97,8 +97,8 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SUPPLEMENTARY_GROUPS_LINE if has_copies else ''}"
     systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
-        for name, service in SERVICE_BY_ENCRYPTED_STORE.items():
-            runtime = (DIRECTORY_FOR_COPIED_FILES / service).relative_to("/run")
+        for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
+            runtime = (ENCRYPTED_STORE_COPY_DIRECTORY / service).relative_to("/run")
             text = _FILE_COPYING_SERVICE_TEMPLATE.format(
                 role=service,
                 file=format_sealed_file_name(name),
@@ -106,27 +106,27 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
                 runtime=runtime,
             )
             systemd_units.write_public_file(
-                systemd_units.UNIT_DIRECTORY / _name_file_copying_service(service), _GENERATED_FILE_COMMENT + text
+                systemd_units.UNIT_DIRECTORY / _format_name_of_copying_unit(service), _GENERATED_FILE_COMMENT + text
             )
         systemd_units.reload_systemd()
         systemd_units.run_command(
-            "systemctl", "enable", "--now", *map(_name_file_copying_service, SERVICE_BY_ENCRYPTED_STORE.values())
+            "systemctl", "enable", "--now", *map(_format_name_of_copying_unit, OWNERS_OF_ENCRYPTED_FILES.values())
         )
     else:
-        _remove_file_copying_services()
+        _remove_units_that_copy_stores()
     _restart_coordinator()
 
 
 def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
-    _remove_file_copying_services()
+    _remove_units_that_copy_stores()
     if _DROP_IN_FILE.exists():
         _DROP_IN_FILE.unlink()
         _restart_coordinator()
 
 
-def _remove_file_copying_services() -> None:
-    for unit in map(_name_file_copying_service, SERVICE_BY_ENCRYPTED_STORE.values()):
+def _remove_units_that_copy_stores() -> None:
+    for unit in map(_format_name_of_copying_unit, OWNERS_OF_ENCRYPTED_FILES.values()):
         if (systemd_units.UNIT_DIRECTORY / unit).exists():
             systemd_units.run_command("systemctl", "disable", "--now", unit)
             (systemd_units.UNIT_DIRECTORY / unit).unlink()
@@ -137,7 +137,7 @@ def _restart_coordinator() -> None:
     systemd_units.run_command("systemctl", "try-restart", _COORDINATOR_UNIT)
 
 
-def _name_file_copying_service(service: str) -> str:
+def _format_name_of_copying_unit(service: str) -> str:
     return f"keystead-register-copy-{service}.service"
 
 

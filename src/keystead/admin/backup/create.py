@@ -59,7 +59,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         service_names.EVENT_READER_SERVICE,
         str(REGIONS_DIRECTORY),
         str(OBJECT_STORE_DIRECTORY),
-        production.REPOSITORY_DIRECTORY.name,
+        production.KEY_REPOSITORY_DIRECTORY.name,
         "lock",
     }
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}

@@ -97,7 +97,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
 
     Raises OperatorError.
     """
-    start = read_state_file(directory, state_files.STARTING_POINT_FOR_RESTORE_FILE, RestoreStartingPoint)
+    start = read_state_file(directory, state_files.REPLAY_START_POSITION_FILE, RestoreStartingPoint)
     if start is None:
         raise ForbiddenError(
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
@@ -110,7 +110,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
     store = open_segment_store(source.target, source.s3, start.stream_key)
     try:
         numbers = _list_segments_after_backup(store, start, source.target)
-        report = asyncio.run(_replay_chains(directory, manifest, store, numbers, start.segment, source.until))
+        report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
         sqlite.merge_wal(directory / SQLITE_FILE)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(
@@ -137,7 +137,7 @@ def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint
     )
 
 
-async def _replay_chains(
+async def _replay_backup_segments(
     directory: Path,
     manifest: Manifest,
     store: SegmentStore,

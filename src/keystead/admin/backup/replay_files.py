@@ -21,9 +21,9 @@ from keystead.persistence import sealed_file, shared_store
 from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 
-_DOCUMENT_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
+_DOMAIN_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
 _ENCRYPTION_LABEL_BY_STORE: Final = {
     shared_store.IDENTITY_STORE_NAME: DomainSeparationLabel.CREDENTIALS,
     shared_store.KEY_STORE_REGISTRY_NAME: DomainSeparationLabel.KEY_STORES,
@@ -62,7 +62,7 @@ class BackupFileUpdater:
         self._domain = DomainDirectory(self._documents, domain)
         self._backup_state = self.state = self._domain.state
         self._own_modules = _list_local_module_ids(directory, self.state)
-        self._store_times = dict.fromkeys(SERVICE_BY_ENCRYPTED_STORE, taken)
+        self._store_times = dict.fromkeys(OWNERS_OF_ENCRYPTED_FILES, taken)
         self.replaced_stores: dict[str, bytes] = {}
         """The new content of each sealed store that was replaced, by name."""
 
@@ -79,7 +79,7 @@ class BackupFileUpdater:
 
         If any of them cannot be used, this writes nothing and raises ReplayStoppedError; the replay must then end.
         """
-        state = self._stage_documents(documents)
+        state = self._verify_new_domain_files(documents)
         newer = {
             name: sealed for name, sealed in registers.items() if self._is_newer_than_restored_file(name, sealed, time)
         }
@@ -94,11 +94,11 @@ class BackupFileUpdater:
         self.state = state
         self.replaced_stores |= newer
 
-    def _stage_documents(self, documents: Mapping[str, bytes]) -> DomainState:
+    def _verify_new_domain_files(self, documents: Mapping[str, bytes]) -> DomainState:
         """Verify new domain documents in memory, without writing them, and return the resulting domain state."""
         if not documents:
             return self.state
-        for name in filter(_DOCUMENT_FILE_NAME_PATTERN.fullmatch, documents):
+        for name in filter(_DOMAIN_FILE_NAME_PATTERN.fullmatch, documents):
             present = self._documents.read(name)
             if present is None:
                 self._documents.write(name, documents[name])
@@ -127,7 +127,7 @@ class BackupFileUpdater:
             raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP_ADVICE}")
 
     def _is_newer_than_restored_file(self, name: str, sealed: bytes, time: int) -> bool:
-        if name not in SERVICE_BY_ENCRYPTED_STORE:
+        if name not in OWNERS_OF_ENCRYPTED_FILES:
             return False
         present = self._open_service_directory(name).read(sealed_file.format_sealed_file_name(name))
         if present is None:
@@ -152,7 +152,7 @@ class BackupFileUpdater:
             raise stopped from None
 
     def _open_service_directory(self, name: str) -> HostDisk:
-        return HostDisk(self._directory / SERVICE_BY_ENCRYPTED_STORE[name])
+        return HostDisk(self._directory / OWNERS_OF_ENCRYPTED_FILES[name])
 
 
 def _list_local_module_ids(directory: Path, state: DomainState) -> set[ModuleId]:

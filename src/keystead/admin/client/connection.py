@@ -33,9 +33,12 @@ _CREDENTIALS_ERROR_AND_ADVICE: Final = (
     errors.ForbiddenError,
     "check the credentials, the region and this computer's clock",
 )
-_KEY_STATE_ERROR_AND_ADVICE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
-_TRANSIENT_FAILURE_HANDLING: Final = (errors.UnreachableError, "check whether the change was made, and try again later")
-_ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
+_ERROR_AND_HINT_FOR_INVALID_KEY_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
+_ERROR_AND_HINT_FOR_TRANSIENT_FAILURE: Final = (
+    errors.UnreachableError,
+    "check whether the change was made, and try again later",
+)
+_ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
     "AccessDeniedException": (
         errors.ForbiddenError,
         "ask for that permission in the policy that the message names; see docs/how-to/users-and-roles.md",
@@ -45,7 +48,7 @@ _ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], 
         errors.ForbiddenError,
         "use keystead key enable, or keystead key reinstate if it is suspended",
     ),
-    "KMSInvalidStateException": _KEY_STATE_ERROR_AND_ADVICE,
+    "KMSInvalidStateException": _ERROR_AND_HINT_FOR_INVALID_KEY_STATE,
     "InvalidKeyUsageException": (errors.ForbiddenError, "use a key with the spec SYMMETRIC_DEFAULT"),
     "UnsupportedOperationException": (errors.ForbiddenError, "see the key's spec and origin with keystead key show"),
     "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
@@ -55,8 +58,8 @@ _ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], 
     "InvalidSignatureException": _CREDENTIALS_ERROR_AND_ADVICE,
     "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
     "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
-    "DependencyTimeoutException": _TRANSIENT_FAILURE_HANDLING,
-    "KMSInternalException": _TRANSIENT_FAILURE_HANDLING,
+    "DependencyTimeoutException": _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE,
+    "KMSInternalException": _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE,
 }
 """For each error code of the service: the exception type, which sets the exit status, and the advice to print."""
 
@@ -85,7 +88,7 @@ def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
     try:
         yield create_client(options, user_agent="keystead")
     except errors.ServiceError as error:
-        kind, next_step = _ERROR_AND_ADVICE_BY_CODE.get(
+        kind, next_step = _ERROR_AND_HINT_BY_CODE.get(
             error.code, (errors.OperatorError, "see docs/reference/errors.md")
         )
         raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
@@ -118,7 +121,7 @@ def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptio
         raise errors.NotFoundError(
             "there are AWS credentials but no endpoint_url for Keystead, so requests would go to AWS", advice
         )
-    if options.data is not None and endpoint.read_endpoint(options.data).url != profile.endpoint:
+    if options.data is not None and endpoint.read_endpoint_file(options.data).url != profile.endpoint:
         raise errors.UsageError(
             f"the configured AWS credentials are for {profile.endpoint}, not for {options.data}",
             "omit --data, or switch to that directory with keystead env",
@@ -148,7 +151,7 @@ def _read_local_root_credentials(
         )
     # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
     require_own_directory(data)
-    local, root = endpoint.read_endpoint(data), endpoint.read_credentials(data)
+    local, root = endpoint.read_endpoint_file(data), endpoint.read_credentials(data)
     if profile.endpoint not in {None, local.url}:
         raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {profile.endpoint}", advice)
     if root is None:

@@ -15,7 +15,7 @@ from keystead.admin.client import messages
 from keystead.admin.client.connection import ConnectionOptions, connect
 from keystead.admin.client.key_names import expand_key_name
 from keystead.admin.client.output_file import create_output_file
-from keystead.admin.output.rich_console import create_transfer_bar
+from keystead.admin.output.rich_console import create_transfer_progress_bar
 from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
@@ -88,7 +88,7 @@ def _encrypt_or_decrypt(
 
 def _write_with_progress(chunks: Iterator[bytes], source: "_CountingSource", target: BinaryIO) -> None:
     with ExitStack() as stack:
-        bar, is_shown = create_transfer_bar(), False
+        bar, is_shown = create_transfer_progress_bar(), False
         task = bar.add_task("", total=source.size)
         for chunk in chunks:
             target.write(chunk)

@@ -179,7 +179,9 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 
-def suspend_key_by_export(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
+def suspend_key_and_write_only_copy(
+    options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool
+) -> int:
     """Suspend a key by moving the only copy of its encrypted key material to a file, after asking the user."""
     advice = "choose another file, because this one may be the only copy of a key"
     require_unused_path(file, advice)

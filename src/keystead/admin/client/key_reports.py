@@ -120,9 +120,9 @@ def build_report(
 def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
     metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
     arn = metadata["Arn"]
-    aliases = _list_if_allowed(client, "ListAliases", "Aliases", arn)
-    tags = _list_if_allowed(client, "ListResourceTags", "Tags", arn)
-    rotations = _list_if_allowed(client, "ListKeyRotations", "Rotations", arn)
+    aliases = _list_items_unless_access_denied(client, "ListAliases", "Aliases", arn)
+    tags = _list_items_unless_access_denied(client, "ListResourceTags", "Tags", arn)
+    rotations = _list_items_unless_access_denied(client, "ListKeyRotations", "Rotations", arn)
     try:
         suspension = client.request("Keystead.DescribeSuspension", KeyId=arn)["SuspensionStatus"]
     except ServiceError as error:
@@ -141,7 +141,9 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
     )
 
 
-def _list_if_allowed(client: "KmsClient", operation: str, member: str, arn: str) -> list[dict[str, Any]] | None:
+def _list_items_unless_access_denied(
+    client: "KmsClient", operation: str, member: str, arn: str
+) -> list[dict[str, Any]] | None:
     """Return the items of a list operation on a key; None if the caller may not call it."""
     try:
         return client.list_all(operation, member, KeyId=arn)

@@ -90,7 +90,7 @@ def _read_public_key(file: Path) -> OperatorPublicKey:
 
 
 def build_change_to_replace_rules(
-    state: DomainState, constitutional: str, routine: Sequence[str]
+    state: DomainState, default_rule: str, rules_by_kind: Sequence[str]
 ) -> change_request.ReplaceQuorumRules:
     """Return the change that replaces all quorum rules.
 
@@ -98,16 +98,16 @@ def build_change_to_replace_rules(
     """
     kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.KEY_ROTATION_REQUEST_KINDS}
     rules = []
-    for text in routine:
+    for text in rules_by_kind:
         kind, separator, words = text.partition("=")
         if not separator or kind not in kinds:
             raise FormatError(
                 f"{kind!r} is not a kind of change that can have its own quorum rule; "
                 f"choose from: {', '.join(sorted(kinds))}"
             )
-        rules.append(quorum.KeyRotationQuorumRule(kinds[kind], rule_syntax.parse_rule(words, state)))
+        rules.append(quorum.RuleForRequestKind(kinds[kind], rule_syntax.parse_rule(words, state)))
     ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
-    return change_request.ReplaceQuorumRules(quorum.QuorumRules(rule_syntax.parse_rule(constitutional, state), ordered))
+    return change_request.ReplaceQuorumRules(quorum.QuorumRules(rule_syntax.parse_rule(default_rule, state), ordered))
 
 
 def build_change_to_set_attributes(
@@ -124,7 +124,7 @@ def build_change_to_set_attributes(
     return change_request.ReplaceDomainAttributes(msgspec.structs.replace(placement, parties=parties))
 
 
-def build_change_to_require_attributes(
+def build_change_to_required_attributes(
     state: DomainState, target: str, attributes: Sequence[str]
 ) -> change_request.ReplaceDomainAttributes:
     """Return the change that sets which attributes all modules, or all approving operators, must have."""
@@ -218,7 +218,7 @@ def build_change_to_discard_damaged_data(
 
     Raises NotFoundError if one of the keys is not damaged.
     """
-    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damaged_parts_of_key, keys)}
+    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage_in_key_record, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 
 

@@ -104,7 +104,7 @@ def read_document(path: Path) -> bytes:
         raise NotFoundError(f"cannot read {path}: {error.strerror}", "check the path") from None
 
 
-def read_service_file(path: Path) -> bytes:
+def read_file_owned_by_service(path: Path) -> bytes:
     """Read a file in a service's directory, without following a symlink that the service may have planted.
 
     Raises OperatorError.

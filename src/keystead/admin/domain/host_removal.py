@@ -15,7 +15,7 @@ from keystead.admin.output.formatting import format_command
 from keystead.core.domain import hosts
 from keystead.core.domain.change_preview import format_short_id
 from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainChange, RemoveHost, RemoveMember
-from keystead.core.domain.genesis import verify_genesis
+from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
 from keystead.host import service_names
@@ -32,7 +32,7 @@ _MIN_FORMAT_LEVEL_FOR_BULK_REMOVAL: Final = 4
 def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
     """Return how each module and service joined the domain, according to its verified documents."""
     changes = (successor.request.change for _, successor in domain.iter_verified_tokens())
-    return hosts.build_host_history(verify_genesis(domain.genesis), changes)
+    return hosts.build_host_history(verify_genesis_document(domain.genesis), changes)
 
 
 def build_change_to_remove_hosts(
@@ -56,7 +56,7 @@ def build_change_to_remove_hosts(
     unassigned = hosts.find_services_without_host(state, history)
     parts = [
         *(part for name in names for part in known[name]),
-        *(_find_service_without_host(unassigned, name) for name in also),
+        *(_find_unassigned_service_by_name(unassigned, name) for name in also),
     ]
     members = sorted({part.id for part in parts if isinstance(part, Member)})
     operators = sorted({part.id for part in parts if not isinstance(part, Member)})
@@ -65,7 +65,7 @@ def build_change_to_remove_hosts(
     return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
 
 
-def _find_service_without_host(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
+def _find_unassigned_service_by_name(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
     matches = [part for part in unassigned if part.name == name]
     matches = matches or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
     if len(matches) != 1:
@@ -93,7 +93,7 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
     )
 
 
-def is_removal_of_lost_modules(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
+def does_change_remove_lost_modules(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
     """Return whether a domain change removes security modules and declares them permanently lost (``--lost``)."""
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
 

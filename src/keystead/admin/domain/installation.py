@@ -6,7 +6,7 @@ from pathlib import Path
 
 from keystead.admin.domain import documents, files, host_removal, peers, signing
 from keystead.core.domain import change_request, state, succession
-from keystead.core.protocols.coordination import InstalledVersion, sign_request_to_install_token
+from keystead.core.protocols.coordination import InstalledDomainVersion, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import DeviceUnavailable, ForbiddenError, NotExportable, PeerUnavailable, Refusal
 from keystead.host import service_names, system, terminal
@@ -31,7 +31,7 @@ def install_request_file(
     submitter = signing.load_submitter_key(data, key)
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     try:
-        succession.verify_request(domain.state, domain.hash, approved, system.HostClock().now())
+        succession.verify_change_request(domain.state, domain.hash, approved, system.HostClock().now())
     except Refusal as refusal:
         raise ForbiddenError(
             f"the request cannot be installed: {refusal}",
@@ -46,7 +46,7 @@ def install_approved_request(
 ) -> int:
     """Install an approved request and print the result. Changes the working directory."""
     change = change_request.CODEC.decode(approved.request).change
-    if host_removal.is_removal_of_lost_modules(change):
+    if host_removal.does_change_remove_lost_modules(change):
         domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
         host_removal.require_remaining_members_reachable(domain, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
     documents.enter_data_directory(data.resolve())
@@ -59,7 +59,7 @@ def install_approved_request(
             report = {"discarded": [damaged.key for damaged in change.keys]}
             line = "the damaged parts are discarded; keystead rotation status shows how the rotation continues"
         elif isinstance(change, change_request.AbandonPendingDomainToken):
-            version = asyncio.run(coordinator_client.abandon_installation(network, coordinator, encoded))
+            version = asyncio.run(coordinator_client.abandon_pending_domain_token(network, coordinator, encoded))
             report = {"given_up": version}
             line = f"version {version} is abandoned; keystead domain status shows when all members have released it"
         else:
@@ -79,7 +79,7 @@ def install_approved_request(
     return terminal.ExitStatus.DONE
 
 
-async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[str]) -> InstalledVersion:
+async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[str]) -> InstalledDomainVersion:
     from keystead.admin.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
 
     with show_spinner("creating the domain token and installing it on all members"):

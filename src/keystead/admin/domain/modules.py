@@ -11,18 +11,23 @@ from msgspec import structs
 
 from keystead import errors
 from keystead.admin.domain import changes, documents, peers
-from keystead.admin.domain.requests import RequestOptions, request_change, request_member_addition
+from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
 from keystead.admin.output.formatting import format_command
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
-from keystead.core.protocols.module_session.messages import Identify, PublicIdentity, Response, expect_response
+from keystead.core.protocols.module_session.messages import (
+    Identify,
+    ModulePublicKeysResponse,
+    Response,
+    expect_response,
+)
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.config import schema, supervised
 from keystead.host.service_names import (
     choose_new_module_name,
     detect_root_secret_storage,
     format_socket_address,
-    locate_pinned_domain_id_file,
+    locate_domain_id_file_of_module,
     read_module_list,
     write_module_list,
 )
@@ -56,15 +61,15 @@ def add_module(
     state = documents.read_domain(source).state
     _chdir_to_data_directory(source.data)
     name = _choose_module_name(state)
-    system.HostDisk(locate_pinned_domain_id_file(name).parent).write(
-        locate_pinned_domain_id_file(name).name, state.domain.hex().encode()
+    system.HostDisk(locate_domain_id_file_of_module(name).parent).write(
+        locate_domain_id_file_of_module(name).name, state.domain.hex().encode()
     )
     if name not in read_module_list(Path()):
         _configure_root_secret_storage(name, root_slot, hardware)
         write_module_list(Path(), (*read_module_list(Path()), name))
     elif hardware is not None and not Path(name, module_file.FILE_NAME).exists():  # its device could not be used
         _configure_root_secret_storage(name, root_slot, hardware)
-        supervised.prepare_device(name, data_directory.RegionDirectory("", Path()))
+        supervised.prepare_hsm_service(name, data_directory.RegionDirectory("", Path()))
     elif root_slot not in (None, detect_root_secret_storage(Path(name))):
         raise errors.ForbiddenError(
             f"{name} was already started with a different --root-slot setting",
@@ -74,7 +79,7 @@ def add_module(
     print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
     _confirm_fingerprint(name, actual_fingerprint, fingerprint)
     confirmed_options = structs.replace(options, fingerprints=(actual_fingerprint,))
-    return request_member_addition(source, name, format_socket_address(name), MemberRole.ACTIVE, confirmed_options)
+    return create_request_to_add_module(source, name, format_socket_address(name), MemberRole.ACTIVE, confirmed_options)
 
 
 def remove_module(data: Path, name: str, options: RequestOptions) -> int:
@@ -101,7 +106,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
 def _chdir_to_data_directory(data: Path) -> None:
     """Change to the data directory; raises ForbiddenError if it belongs to another user."""
     safe_paths.require_own_directory(data)
-    endpoint.reject_production_directory(data)
+    endpoint.require_development_data_directory(data)
     documents.enter_data_directory(data)
 
 
@@ -215,7 +220,7 @@ def fetch_fingerprint(address: str) -> str:
 
 def _verify_fingerprint(response: Response) -> str:
     """Check that a module's reported fingerprint matches its public keys, and return it; raises FormatError."""
-    identity = expect_response(PublicIdentity, response)
+    identity = expect_response(ModulePublicKeysResponse, response)
     public = IdentityPublicKey(ed25519=identity.ed25519, mldsa65=identity.mldsa65)
     computed = compute_module_fingerprint(public, identity.sealing, identity.slot)
     if identity.fingerprint != computed:

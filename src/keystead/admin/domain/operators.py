@@ -9,7 +9,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.output.formatting import format_command
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, RecoverDomain
-from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprint_checks
+from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState
 from keystead.errors import UsageError
 from keystead.host.terminal import ExitStatus, print_json, print_message
@@ -44,7 +44,7 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     """Sign a request with a key file or a key in ssh-agent."""
     encoded, decoded = files.read_request(request)
     print_message(f"signing the request {compute_document_fingerprint(encoded)}")
-    for comparison in list_fingerprint_checks(decoded.change):
+    for comparison in list_fingerprints_to_compare(decoded.change):
         print_message(requests.format_fingerprint_instruction(comparison))
     if key is not None and agent_key is None:
         signature = signing.sign_with_key_file(key, encoded)

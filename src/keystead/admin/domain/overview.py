@@ -66,7 +66,7 @@ def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-class StateReport(msgspec.Struct, frozen=True):
+class DomainStateReport(msgspec.Struct, frozen=True):
     """The output of ``keystead domain show --json``."""
 
     domain: str
@@ -90,13 +90,15 @@ class DomainHistoryEntry(msgspec.Struct, frozen=True):
     members: int
 
 
-def build_state_report(state: DomainState, token: bytes) -> StateReport:
+def build_state_report(state: DomainState, token: bytes) -> DomainStateReport:
     """Convert a domain state to a report."""
     warnings = (*change_preview.list_state_warnings(state), *change_preview.list_lockout_warnings(state))
-    return StateReport(state.domain.hex(), state.version, token.hex(), change_preview.describe_state(state), warnings)
+    return DomainStateReport(
+        state.domain.hex(), state.version, token.hex(), change_preview.describe_state(state), warnings
+    )
 
 
-def print_state(report: StateReport) -> None:
+def print_state(report: DomainStateReport) -> None:
     """Print the state in human-readable form."""
     console = create_console()
     console.print(f"domain {report.domain}, version {report.version}")
@@ -180,7 +182,8 @@ def build_status_report(status: DomainStatus, warnings: tuple[str, ...]) -> Stat
     waiting = [
         module.name or module.id[:16]
         for module in modules
-        if module.waited_for or (not installing and module.name and _is_unreachable_or_behind(module, status.version))
+        if module.waited_for
+        or (not installing and module.name and _is_member_unreachable_or_outdated(module, status.version))
     ]
     return StatusReport(
         status.domain.hex(), status.version, status.in_flight, status.stage, status.begun, waiting, modules, warnings
@@ -228,7 +231,7 @@ def _build_member_report(module: ModuleStatus) -> MemberReport:
     )
 
 
-def _is_unreachable_or_behind(member: MemberReport, version: int) -> bool:
+def _is_member_unreachable_or_outdated(member: MemberReport, version: int) -> bool:
     return not member.reachable or member.version is None or member.version < version
 
 

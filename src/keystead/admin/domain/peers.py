@@ -43,7 +43,7 @@ class LocalServicesClient:
 
         Returns them as a ``Member`` record named ``name``, ready to be added to the domain.
         """
-        response = self._call(address, messages.Identify(), messages.PublicIdentity)
+        response = self._call(address, messages.Identify(), messages.ModulePublicKeysResponse)
         public = IdentityPublicKey(ed25519=response.ed25519, mldsa65=response.mldsa65)
         return state.Member.from_public_keys(name, public, response.sealing, response.slot)
 
@@ -76,7 +76,7 @@ class LocalServicesClient:
 
     def request_sealing_key_destruction(self, address: str) -> bytes:
         """Tell a module to destroy the private keys that decrypt its domain keys; return its signed confirmation."""
-        return self._call(address, messages.AttestDestruction(), messages.SealingKeyDestructionResponse).attestation
+        return self._call(address, messages.AttestDestruction(), messages.SealingKeysDestroyedResponse).attestation
 
     def request_receipt_signature(
         self, address: str, request: messages.SignReceipt
@@ -84,7 +84,7 @@ class LocalServicesClient:
         """Request a module's signature on a receipt, the statement that a key was destroyed."""
         return self._call(address, request, messages.ShreddingReceiptResponse)
 
-    def find_damaged_parts_of_key(self, key: str) -> change_request.DamagedKey:
+    def find_damage_in_key_record(self, key: str) -> change_request.DamagedKey:
         """Return the parts of a key's record that a module cannot decrypt. The key is given by ID or ARN.
 
         Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
@@ -95,7 +95,7 @@ class LocalServicesClient:
         for name in read_module_list(self._data):
             try:
                 result = self._call(
-                    format_socket_address(name), messages.FindDamage(record), messages.FindDamageResponse
+                    format_socket_address(name), messages.FindDamage(record), messages.DamagedKeyPartsResponse
                 )
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue

@@ -63,7 +63,7 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-class RequestReport(msgspec.Struct, frozen=True):
+class DomainChangeRequestReport(msgspec.Struct, frozen=True):
     """The output of ``keystead operator show --json``."""
 
     domain: str
@@ -120,7 +120,7 @@ def request_host_removal(
     return write_request(source, domain, removal, options)
 
 
-def request_member_addition(
+def create_request_to_add_module(
     source: documents.DomainDocumentLocation, name: str, address: str, role: MemberRole, options: RequestOptions
 ) -> int:
     """Request the addition of the module at an address, as ``request_change`` does."""
@@ -169,7 +169,7 @@ def write_request(
         print_json({"request": str(target), "changes": report})
     else:
         print_request(report)
-    if source.directory is None and host_removal.is_removal_of_lost_modules(change):
+    if source.directory is None and host_removal.does_change_remove_lost_modules(change):
         try:  # warn before a quorum spends time signing it
             host_removal.require_remaining_members_reachable(domain, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
@@ -282,10 +282,10 @@ def print_signers(state: DomainState, progress: approval.ApprovalProgress) -> No
 
 def build_request_report(
     state: DomainState, request: change_request.ChangeRequest, preview: ChangePreview
-) -> RequestReport:
+) -> DomainChangeRequestReport:
     """Convert a request and its preview to a report."""
     rule = rule_syntax.format_rule(state.rules.get_rule(request.kind), state)
-    return RequestReport(
+    return DomainChangeRequestReport(
         request.domain.hex(),
         state.version,
         format_request_kind(request.kind),
@@ -299,7 +299,7 @@ def build_request_report(
     )
 
 
-def print_request(report: RequestReport) -> None:
+def print_request(report: DomainChangeRequestReport) -> None:
     """Print the change as a diff, with removed lines in red and added lines in green."""
     console = create_console()
     console.print(report.what, style="bold")

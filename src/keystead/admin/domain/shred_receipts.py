@@ -12,7 +12,7 @@ from keystead.admin.output.formatting import create_console, format_time, style_
 from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.receipt import ReceiptSignature, ShreddingReceiptBody
+from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
 from keystead.host.data_directory import locate_repository
@@ -123,7 +123,9 @@ def _is_signed_by(member: Member, response: ShreddingReceiptResponse) -> bool:
     return True
 
 
-def _combine_responses(responses: dict[bytes, ShreddingReceiptResponse]) -> tuple[bytes, list[ReceiptSignature]]:
+def _combine_responses(
+    responses: dict[bytes, ShreddingReceiptResponse],
+) -> tuple[bytes, list[SignatureOnShreddingReceipt]]:
     """Return the receipt body that all members signed, and their signatures; raises if they signed different ones."""
     bodies = {response.body for response in responses.values()}
     if len(bodies) != 1:
@@ -131,7 +133,9 @@ def _combine_responses(responses: dict[bytes, ShreddingReceiptResponse]) -> tupl
             "the members have different versions of the domain",
             "wait until keystead domain status shows no change in progress, then try again",
         )
-    return bodies.pop(), [ReceiptSignature(member, response.signature) for member, response in responses.items()]
+    return bodies.pop(), [
+        SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()
+    ]
 
 
 def _index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
@@ -141,7 +145,7 @@ def _index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
 def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptReport:
     return ReceiptReport(
         key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
-        status="SHRED_PENDING" if body.undestroyed_sealing_keys else "SHRED_COMPLETE",
+        status="SHRED_PENDING" if body.sealing_keys_that_may_still_exist else "SHRED_COMPLETE",
         domain=body.domain.hex(),
         version=body.version,
         marked=format_time(body.marked),
@@ -152,7 +156,7 @@ def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptRepo
             )
         ],
         holders=[describe_sealing_key_of_module(holder, state) for holder in body.holders],
-        outstanding=[format_module_name(holder.module, state) for holder in body.undestroyed_sealing_keys],
+        outstanding=[format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist],
         given_up=body.given_up,
     )
 

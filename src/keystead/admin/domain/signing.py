@@ -85,7 +85,7 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     """
     if key is None and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists():
         coordinator_key = data.resolve() / locate_operator_key(COORDINATOR_SERVICE)
-        return _parse_key(coordinator_key, files.read_service_file(coordinator_key))
+        return _parse_key(coordinator_key, files.read_file_owned_by_service(coordinator_key))
     return load_human_operator_key(data, key)
 
 

@@ -9,8 +9,8 @@ import msgspec
 from keystead.admin.iam.principals import (
     describe_json_error,
     parse_pairs,
+    read_identities_with_managed_policies,
     read_policy,
-    read_resolved_identities,
     read_text,
 )
 from keystead.core.identities import session as sessions
@@ -112,17 +112,17 @@ class Caller(msgspec.Struct, frozen=True):
 
 def _resolve_caller(options: ExplainOptions) -> Caller:
     if options.data is None:
-        return _build_unregistered_caller(options)
+        return _build_caller_from_arn(options)
     try:
         return _load_registered_caller(options.data, options.principal)
     except NotFoundError as error:
         if options.must_be_registered:
             raise
         print_message(f"evaluating only the policies given as options: {error.problem}")
-        return _build_unregistered_caller(options)
+        return _build_caller_from_arn(options)
 
 
-def _build_unregistered_caller(options: ExplainOptions) -> Caller:
+def _build_caller_from_arn(options: ExplainOptions) -> Caller:
     try:
         return Caller(build_principal(options.principal, role=options.role))
     except FormatError:
@@ -134,7 +134,7 @@ def _build_unregistered_caller(options: ExplainOptions) -> Caller:
 
 def _load_registered_caller(data: Path, name: str) -> Caller:
     """Return a principal from the identity store. A role is represented by a session that starts now."""
-    identities, now = read_resolved_identities(data), HostClock().now()
+    identities, now = read_identities_with_managed_policies(data), HostClock().now()
     identity = find_identity(identities, name)
     session = sessions.StsSession(
         key=AccessKey("", b""),

@@ -139,7 +139,7 @@ def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
 
 
 def _describe_next_fetch(url: str, samples: Sequence[Sample]) -> str:
-    if fetch_report.DOWNLOADS_DISABLED_METRIC_SAMPLE in samples:
+    if fetch_report.KEY_DOWNLOADS_DISABLED_REPORT in samples:
         return f"warning: {fetch_report.explain_how_to_supply_issuer_keys(url)}"
     when = "within seconds" if samples else "once Keystead runs with --issuer-host"
     return f"the fetcher requests its keys {when}: see the result in keystead principal issuer list"
@@ -194,6 +194,6 @@ def _build_report(issuer: issuers.Issuer, account: AccountId, samples: Sequence[
         fetched=issuer.is_fetched,
         membership_claims=list(issuer.membership_claims),
         accepts_access_tokens=issuer.accepts_access_tokens,
-        fetch_error=fetch_report.list_failures(own_samples).get(issuer.url, ""),
-        skipped_keys=fetch_report.list_skipped_keys(own_samples, issuer.url),
+        fetch_error=fetch_report.list_issuer_key_download_failures(own_samples).get(issuer.url, ""),
+        skipped_keys=fetch_report.list_unusable_issuer_keys(own_samples, issuer.url),
     )

@@ -300,7 +300,7 @@ def _indent_policy(text: str) -> list[str]:
     return msgspec.json.format(text).split("\n") if text.startswith("{") else [text]
 
 
-def check_principals(data: Path, *, as_json: bool) -> int:
+def check_stored_policies(data: Path, *, as_json: bool) -> int:
     """Print warnings about the stored policies, and return the exit status: 6 (``WAITING``) if there are any.
 
     Also lists statements that earlier versions of Keystead evaluated differently. Those statements do not count as
@@ -356,10 +356,10 @@ def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     directory = data / service_names.AUTHENTICATION_SERVICE
     if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
         return ()
-    return _open_identity_store(system.HostDisk(directory)).contents_without_identities.trail
+    return _open_identity_store(system.HostDisk(directory)).keys_and_settings.trail
 
 
-def read_resolved_identities(data: Path) -> principals.Identities:
+def read_identities_with_managed_policies(data: Path) -> principals.Identities:
     """Return a data directory's identities with their managed policies resolved; raises OperatorError."""
     stored = read_identity_store(data)
     return resolve_all_managed_policies(stored.identities, stored.policies)

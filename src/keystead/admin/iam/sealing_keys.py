@@ -15,14 +15,14 @@ from keystead.admin.iam.principals import (
     translate_store_errors,
 )
 from keystead.admin.output.formatting import format_command
-from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL, SealingKeyPurpose
+from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.changes import lock_identity_store_for_rollback
+from keystead.services.authentication.changes import lock_to_restore_old_version
 from keystead.services.authentication.credentials import CredentialStore
 
 
@@ -70,7 +70,7 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
     with (
         translate_store_errors(),
         open_audit_trail_for_command(data, "reinstate") as (trail, event),
-        lock_identity_store_for_rollback(
+        lock_to_restore_old_version(
             disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)
         ) as (
             credentials,
@@ -100,7 +100,7 @@ def _require_finished_upgrade(data: Path, credentials: CredentialStore) -> None:
     """
     if (
         not credentials.has_rotatable_keys
-        and read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < SEALING_KEYS_MIN_FORMAT_LEVEL
+        and read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_SEALING_KEYS
     ):
         raise errors.ForbiddenError(
             "this change would make the identity store unreadable for earlier versions of Keystead",

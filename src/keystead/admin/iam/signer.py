@@ -14,7 +14,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.access_key_generation import generate_access_key
 
 
-class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=True):
+class AsymmetricAccessKeyReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=True):
     """Output with ``--json``. AWS clients accept it from a ``credential_process``."""
 
     public_half: str
@@ -43,5 +43,7 @@ def create_asymmetric_access_key(name: str, data: Path, *, as_json: bool) -> int
         f'to restrict a new key to this signer, add to its key policy: "Condition": {condition}',
         "keep the secret safe: without it those keys are lost forever, and anyone who steals it can use them",
     )
-    report = SignerReport(access_key.id, access_key.secret.decode(), public_half=public_key_text, signed_with=digest)
+    report = AsymmetricAccessKeyReport(
+        access_key.id, access_key.secret.decode(), public_half=public_key_text, signed_with=digest
+    )
     return print_credentials(report, as_json=as_json)

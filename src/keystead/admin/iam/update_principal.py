@@ -26,7 +26,7 @@ from keystead.core.policy.document import PolicyKind
 from keystead.host import system
 from keystead.host.terminal import confirm, is_interactive, print_message
 
-_EMPTY_FIELDS_BY_SETTING_NAME: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
+_VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
     {
         "policies": {"policies": (), "policy_names": ()},
         "managed-policies": {"managed": ()},
@@ -141,7 +141,7 @@ def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, IdentitySto
     trust = None if options.trust is None else load_policy(options.trust, PolicyKind.TRUST)
     fields: dict[str, object] = {}
     for field in options.removed_fields:
-        fields |= _EMPTY_FIELDS_BY_SETTING_NAME[field]
+        fields |= _VALUES_THAT_CLEAR_EACH_SETTING[field]
     if policies:
         fields |= {"policies": policies, "policy_names": ()}
     if options.boundary is not None:

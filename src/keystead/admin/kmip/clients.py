@@ -21,8 +21,8 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageErr
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.client_certificates import (
+    could_be_mistaken_for_issuer,
     create_client_certificate,
-    has_subject_issuer_conflict,
     read_client_certificate,
 )
 from keystead.services.authentication.credentials import CredentialStore
@@ -82,7 +82,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         elif not principals.find_identity(identities, arn).certificates:
             raise NotFoundError(f"{arn} has no certificate to renew", "use keystead kmip add-client")
         identities = client_certificates.add_certificate(identities, arn, certificate, now)
-        _require_no_subject_issuer_conflict(identities, certificate)
+        _reject_conflicting_certificate(identities, certificate)
         with _write_files(options.output, contents) as paths:
             credentials.replace_identities(identities)
     user = principals.find_identity(identities, arn)
@@ -170,7 +170,7 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     identities, prefix = credentials.identities, principals.get_unique_id_prefix(arn)
     known = [identity for identity in identities if identity.arn == arn]
     user = known[0] if known else Identity(arn, credentials.generate_id(prefix), created=now)
-    client_certificates.require_user(user)
+    client_certificates.require_identity_is_iam_user(user)
     if user.certificates:
         raise ForbiddenError(f"{arn} is already a KMIP client", "to add another certificate, run 'keystead kmip renew'")
     policies = {
@@ -181,14 +181,14 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     )
 
 
-def _require_no_subject_issuer_conflict(identities: Identities, added: ClientCertificate) -> None:
+def _reject_conflicting_certificate(identities: Identities, added: ClientCertificate) -> None:
     """Raise ForbiddenError if the new certificate and a registered one have names that TLS would confuse.
 
     That is the case if the subject of one is the issuer of the other. One of the two clients could then not connect.
     """
     for user in identities:
         for known in user.certificates:
-            if has_subject_issuer_conflict(added.der, known.der):
+            if could_be_mistaken_for_issuer(added.der, known.der):
                 raise ForbiddenError(
                     f"this certificate conflicts with certificate {known.fingerprint.hex()} of {user.arn}: "
                     "the subject of one is the issuer of the other, so TLS could not verify both",

@@ -49,6 +49,6 @@ def _list_client_names(data: Path, url: str) -> set[str] | None:
     Returns None if that directory is unreadable, or belongs to an installation other than the one at ``url``.
     """
     with suppress(OperatorError, OSError):
-        if endpoint.read_endpoint(data).url == url:
+        if endpoint.read_endpoint_file(data).url == url:
             return {user.name[2].lower() for user in read_identity_store(data).identities if user.certificates}
     return None

@@ -16,7 +16,7 @@ from keystead.primitives.digest import sha256
 
 T = TypeVar("T", bound=msgspec.Struct)
 _DIRECTORY_MODE: Final = 0o700
-_SIGN_IN_INSTRUCTION_FILE: Final = "unfinished-sign-in"
+_PENDING_SIGN_IN_PROMPT_FILE: Final = "unfinished-sign-in"
 
 
 def get_cache_directory() -> Path:
@@ -33,16 +33,16 @@ class LoginCache:
         """A process that inherits these file descriptors keeps the cache locked."""
 
     @contextmanager
-    def announce_sign_in(self, instruction: str) -> Iterator[None]:
+    def store_pending_sign_in_prompt(self, instruction: str) -> Iterator[None]:
         """Store the prompt that tells the user how to sign in, while the context is active.
 
         Other commands show this prompt while they wait for the cache's lock.
         """
-        self._disk.write(_SIGN_IN_INSTRUCTION_FILE, instruction.encode())
+        self._disk.write(_PENDING_SIGN_IN_PROMPT_FILE, instruction.encode())
         try:
             yield
         finally:
-            self._disk.remove(_SIGN_IN_INSTRUCTION_FILE)
+            self._disk.remove(_PENDING_SIGN_IN_PROMPT_FILE)
 
     def read(self, kind: type[T], *cache_key: str) -> T | None:
         """Return the cached value, or None if there is none or it is malformed."""
@@ -75,12 +75,12 @@ def lock_cache(directory: Path) -> Iterator[LoginCache]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            if instruction := disk.read(_SIGN_IN_INSTRUCTION_FILE):
+            if instruction := disk.read(_PENDING_SIGN_IN_PROMPT_FILE):
                 print_to_terminal(
                     "finish the sign-in that another command began:", instruction.decode(errors="replace")
                 )
             fcntl.flock(lock, fcntl.LOCK_EX)
-        (directory / _SIGN_IN_INSTRUCTION_FILE).unlink(missing_ok=True)  # left by a command that was killed
+        (directory / _PENDING_SIGN_IN_PROMPT_FILE).unlink(missing_ok=True)  # left by a command that was killed
         yield LoginCache(directory, (lock,))
     finally:
         os.close(lock)

@@ -112,7 +112,10 @@ def _iterate_cached_or_refreshed_tokens(client: OidcClient, cache: LoginCache) -
 def _sign_in(options: LoginOptions, cache: LoginCache) -> TokenAnswer:
     provider = providers.fetch_provider_metadata(options.client)
     client = providers.drop_unsupported_scopes(options.client, provider)
-    with _begin_sign_in(options, provider, client) as (flow, instruction), cache.announce_sign_in(instruction):
+    with (
+        _begin_sign_in(options, provider, client) as (flow, instruction),
+        cache.store_pending_sign_in_prompt(instruction),
+    ):
         directory, cache_key = str(get_cache_directory()), _get_token_cache_key(options.client)
         return wait_for_sign_in(PendingSignIn(provider, client, flow, directory, cache_key), cache)
 

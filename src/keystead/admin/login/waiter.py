@@ -64,7 +64,7 @@ def wait_for_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
     return tokens
 
 
-def _finish_sign_in(pending: PendingSignIn) -> None:
+def _wait_for_sign_in_and_cache_tokens(pending: PendingSignIn) -> None:
     try:
         if isinstance(pending.flow, browser.BrowserSignIn):
             tokens = browser.finish_sign_in(pending.provider, pending.client, pending.flow)
@@ -77,4 +77,4 @@ def _finish_sign_in(pending: PendingSignIn) -> None:
 
 
 if __name__ == "__main__":
-    _finish_sign_in(msgspec.json.decode(sys.stdin.buffer.read(), type=PendingSignIn))
+    _wait_for_sign_in_and_cache_tokens(msgspec.json.decode(sys.stdin.buffer.read(), type=PendingSignIn))

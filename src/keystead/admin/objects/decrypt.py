@@ -38,7 +38,7 @@ _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_KMS", "AWS_ACCESS_KEY_ID", "AWS_
 _AMZ_DATE_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
-class _UncachedMetadataUpdateStore(MetadataUpdateStore):
+class _MetadataUpdateStoreWithoutCache(MetadataUpdateStore):
     """Always looks for the record of an object's later changes, such as a re-encrypted data key (its *amendment*).
 
     For a single object, that is cheaper than first listing the bucket's amendments, and needs no permission to list.
@@ -83,7 +83,8 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
     await store.start()
     try:
         reader = ObjectReader(
-            store, _UncachedMetadataUpdateStore(store, TtlCache(store, clock), _get_lowest_format_level)
+            store,
+            _MetadataUpdateStoreWithoutCache(store, TtlCache(store, clock), _get_format_level_that_prevents_writes),
         )
         stored_object = await reader.find(name, {})
         stored_object.response.close()
@@ -95,7 +96,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
         await store.close()
 
 
-async def _get_lowest_format_level() -> int:
+async def _get_format_level_that_prevents_writes() -> int:
     """Return format level 0, which keeps this command from writing to the object store.
 
     Updates to an object's metadata are written only at higher format levels.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 _MS_PER_UNIT: Final = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 _DURATION_PATTERN: Final = re.compile(r"([0-9]{1,9})\s*(ms|s|min|h|d)")
-_DOMAIN_REQUEST_COMMAND: Final = ("domain", "request")
+_COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
 """This command takes its options before its subcommand."""
 
 
@@ -61,7 +61,9 @@ def format_command(*words: object, data: Path = DEFAULT_DATA_DIRECTORY) -> str:
     """
     data_option = () if data == DEFAULT_DATA_DIRECTORY else ("--data", data)
     index = (
-        len(_DOMAIN_REQUEST_COMMAND) if words[: len(_DOMAIN_REQUEST_COMMAND)] == _DOMAIN_REQUEST_COMMAND else len(words)
+        len(_COMMAND_WITH_LEADING_OPTIONS)
+        if words[: len(_COMMAND_WITH_LEADING_OPTIONS)] == _COMMAND_WITH_LEADING_OPTIONS
+        else len(words)
     )
     return shlex.join(map(str, ("keystead", *words[:index], *data_option, *words[index:])))
 

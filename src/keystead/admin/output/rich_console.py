@@ -38,7 +38,7 @@ def create_progress_bar() -> progress.Progress:
     return progress.Progress(*columns, console=Console(stderr=True))
 
 
-def create_transfer_bar() -> progress.Progress:
+def create_transfer_progress_bar() -> progress.Progress:
     """Return a progress bar for bytes. It appears only if standard error is a terminal, and vanishes at the end."""
     return progress.Progress(
         progress.BarColumn(),

@@ -98,7 +98,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         SystemdTarget().finish_setup(options, settings)
         for name, configuration in desired.items():
             service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
-        endpoint.write_endpoint(host.state, _add_service_endpoint(host.endpoints, service_name, settings))
+        endpoint.write_endpoint_file(host.state, _add_service_endpoint(host.endpoints, service_name, settings))
         if is_running:
             service_restarts.start_service(service_name, dependents)
         else:
@@ -126,7 +126,7 @@ def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]
     of each other's root secrets. After a restart, module A reports ready before it has received its copy of B's secret
     again. Restarting B at that moment could lose B's secret.
     """
-    modules = [service_name for service_name in dependents if service_names.is_module(service_name)]
+    modules = [service_name for service_name in dependents if service_names.is_security_module_name(service_name)]
     return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
 
 
@@ -156,7 +156,7 @@ def _read_host_configuration(root: Path) -> _ExistingHost:
     }
     domain = read_domain(DomainDocumentLocation(data=state)).state
     name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
-    return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint(state))
+    return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint_file(state))
 
 
 def _find_host_name(state: Path, domain: DomainState) -> str:
@@ -168,7 +168,7 @@ def _find_host_name(state: Path, domain: DomainState) -> str:
     if not path.exists():
         return ""
     link = domain.find_operator(
-        derive_operator_id(OperatorPublicKey.from_line(decode_text(files.read_service_file(path))))
+        derive_operator_id(OperatorPublicKey.from_line(decode_text(files.read_file_owned_by_service(path))))
     )
     return "" if link is None else link.name
 
@@ -214,7 +214,7 @@ def _plan_configurations(
     previous_settings = production.ProductionSettings(
         domain=region.domain,
         region=region.region,
-        modules={name: False for name in host.configurations if service_names.is_module(name)},
+        modules={name: False for name in host.configurations if service_names.is_security_module_name(name)},
         name=host.name,
         host=front_end.host,
         tls_cert=None if front_end.tls_cert is None else Path(front_end.tls_cert),
@@ -314,7 +314,7 @@ def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
 
 def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name: str) -> None:
     if not (host.state / service_name / name).exists():
-        content = files.read_service_file(prepend_root_directory(host.root, source))
+        content = files.read_file_owned_by_service(prepend_root_directory(host.root, source))
         service_files.write_private_file(host.root, service_name, name, content)
 
 

@@ -15,9 +15,9 @@ from keystead.admin.provision import database_users, systemd_units
 from keystead.admin.provision.host_options import HostOptions
 from keystead.bootstrap.runtime import service_config
 from keystead.core.protocols.introductions import (
-    HOST_ANNOUNCEMENT_CODEC,
+    DATABASE_HOST_ANNOUNCEMENT_CODEC,
+    DATABASE_SERVER_COMMON_NAME,
     POSTGRESQL_USER_NAME,
-    SERVER_CERTIFICATE_COMMON_NAME,
     Address,
     DatabaseHostAnnouncement,
 )
@@ -103,7 +103,7 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)  # the agent starts before the other files are placed
-    shutil.chown(builtin_database.PUBLIC_DIRECTORY, SERVER_CERTIFICATE_COMMON_NAME)
+    shutil.chown(builtin_database.PUBLIC_DIRECTORY, DATABASE_SERVER_COMMON_NAME)
     database_users.issue_missing_certificates(list_database_clients(options))
     if not DATABASE_AGENT_CONFIG_FILE.exists():
         systemd_units.write_public_file(DATABASE_AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
@@ -118,7 +118,7 @@ def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions,
         str(incoming / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE))
     )
     address, organization = _parse_server_address(options), coordinator.operator.hex()
-    server, server_key = pinned_certificates.generate(organization, SERVER_CERTIFICATE_COMMON_NAME, (address, LOOPBACK))
+    server, server_key = pinned_certificates.generate(organization, DATABASE_SERVER_COMMON_NAME, (address, LOOPBACK))
     client, client_key = pinned_certificates.generate(organization, POSTGRESQL_USER_NAME)
     for service in list_database_clients(options):
         HostDisk(incoming / service).write(builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key)
@@ -130,7 +130,7 @@ def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions,
     introduction = DatabaseHostAnnouncement(domain, coordinator.operator, options.name, address, server, client)
     disk.write(
         files.OWN_ADDRESS_AND_CERTIFICATES_FILE,
-        HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519),
+        DATABASE_HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519),
     )
 
 

@@ -18,10 +18,10 @@ from keystead.core.database_health import (
     ServerStatus,
     Standing,
     classify_servers,
-    find_host_by_server_state,
+    find_any_host_in_state,
     is_patroni_version_failover_safe,
 )
-from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
+from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
 from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
@@ -42,7 +42,7 @@ class PatroniClusterClient:
         paths = (configuration.directory, configuration.public_directory, configuration.sockets, configuration.programs)
         self._folders = files.DatabaseDirectories(*map(Path, paths))
         disk = HostDisk(self._folders.own)
-        self._own = HOST_ANNOUNCEMENT_CODEC.decode(disk.read(files.OWN_ADDRESS_AND_CERTIFICATES_FILE) or b"")
+        self._own = DATABASE_HOST_ANNOUNCEMENT_CODEC.decode(disk.read(files.OWN_ADDRESS_AND_CERTIFICATES_FILE) or b"")
         self._hosts = [self._own, *(host.introduction for host in files.read_accepted_hosts(disk).hosts)]
         self.own_name = self._own.name
 
@@ -109,8 +109,8 @@ def upgrade_server() -> bool:
 def _switch_over_if_primary(cluster: PatroniClusterClient, standings: Mapping[str, Standing]) -> bool:
     """Request a switchover if this host is still the primary; return whether another host has taken over."""
     primary, successor = (
-        find_host_by_server_state(standings, "primary"),
-        find_host_by_server_state(standings, "synchronous"),
+        find_any_host_in_state(standings, "primary"),
+        find_any_host_in_state(standings, "synchronous"),
     )
     if primary == cluster.own_name and successor is not None:
         cluster.request_switchover(successor)

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
+from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
 from keystead.host import builtin_database, open_directories
 from keystead.host.config import production
 from keystead.host.system import HostDisk
@@ -27,7 +27,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
     introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.OWN_ADDRESS_AND_CERTIFICATES_FILE)
     if introduction is None:
         return
-    organization = HOST_ANNOUNCEMENT_CODEC.decode(introduction).signer.hex()
+    organization = DATABASE_HOST_ANNOUNCEMENT_CODEC.decode(introduction).signer.hex()
     # The agent owns the parent directory, and could replace this one with a symbolic link.
     with open_directories.open_or_create_directory(
         builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY
@@ -40,7 +40,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
 
 def discard_certificates() -> None:
     """Delete the client certificates for this host's previous database server, which a new server would reject."""
-    (builtin_database.PUBLIC_DIRECTORY / service_users.FLAG_FILE_FOR_PER_SERVICE_USERS).unlink(missing_ok=True)
+    (builtin_database.PUBLIC_DIRECTORY / service_users.SERVICE_USERS_ENABLED_FILE).unlink(missing_ok=True)
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 
 

@@ -28,7 +28,7 @@ from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.randomness import SystemRandomness
 
 KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
-_DATABASE_FILE_PARAMETERS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
+_URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
 """Query parameters of a database URL whose values are file paths."""
 _NETWORK_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-{name}.service.d/network.conf"
 CONFIG_FILE_HEADER_COMMENT: Final = (
@@ -354,7 +354,7 @@ DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]
 def _check_database_files(database: str, root: Path) -> None:
     """Raise OperatorError unless the files named in a database URL exist on the host."""
     for option, values in parse_qs(urlsplit(database).query).items():
-        for path in map(Path, values if option in _DATABASE_FILE_PARAMETERS else ()):
+        for path in map(Path, values if option in _URL_PARAMETERS_WITH_FILE_PATHS else ()):
             if not path.is_absolute():
                 raise UsageError(
                     f"{path} is relative, but the services run in another directory",
@@ -387,7 +387,7 @@ def _build_endpoints(options: HostOptions, settings: production.ProductionSettin
         format_url(known_as, options.port, certificate),
         settings.region,
         options.host,
-        endpoint.SEPARATE_UNIX_USERS_MODE,
+        endpoint.SEPARATE_USERS_ISOLATION,
         storage="" if settings.object_store is None else format_url(known_as, production.STORAGE_PORT, certificate),
         identity="" if identity is None else format_url(identity.known_as, production.IDENTITY_PORT, certificate),
     )

@@ -68,12 +68,12 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
             _require_confirmation(report, data)
         report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
     _prevent_rollback(report.level)
-    _wait_for_format_level_file(report.level)
+    _wait_until_format_level_is_written(report.level)
     _print_report(report, data, as_json=as_json)
     return ExitStatus.DONE
 
 
-def _wait_for_format_level_file(level: int) -> None:
+def _wait_until_format_level_is_written(level: int) -> None:
     """Wait until the coordinator has written the new format level to the file that other commands read.
 
     The level is in force even if the wait times out.

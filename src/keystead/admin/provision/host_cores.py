@@ -35,7 +35,7 @@ class CpuCoresReport(msgspec.Struct, frozen=True):
     """Paths of the configuration files that were changed."""
 
 
-def set_cores(root: Path, number: int, *, as_json: bool) -> int:
+def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
     """Set ``cores`` in the configuration files of the front end and the authentication service.
 
     All other lines stay unchanged.

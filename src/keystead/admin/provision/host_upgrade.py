@@ -25,7 +25,7 @@ from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
 from keystead.host import service_names
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
-from keystead.host.endpoint import fetch_component_health, read_endpoint
+from keystead.host.endpoint import fetch_component_health, read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.persistence.domain_directory import read_data_format_level
@@ -245,7 +245,7 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
 
 def _find_problems(configuration: Path) -> set[str]:
     """Return the current health problems of one service. Unusable KMS keys on this host count as a problem too."""
-    health, endpoints = query_health(configuration), read_endpoint(production.STATE_DIRECTORY)
+    health, endpoints = query_health(configuration), read_endpoint_file(production.STATE_DIRECTORY)
     url = urlsplit(endpoints.url)
     parts = asyncio.run(
         fetch_component_health(endpoints.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")

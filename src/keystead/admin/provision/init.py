@@ -59,7 +59,7 @@ def initialize_host(
 
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
-            _print_already_set_up(complete, options.state_directory, as_json=as_json)
+            _report_that_host_is_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options, wait=True)
             return ExitStatus.DONE
         if (installation := incoming.read_installation()) is None:
@@ -220,7 +220,9 @@ def _format_access_key_lines(report: InitReport) -> tuple[str, ...]:
     return f"  access key      {report.access_key_id}", f"  secret key      {report.secret_access_key}"
 
 
-def _print_already_set_up(installation: data_directory.Installation, state: Path, *, as_json: bool) -> None:
+def _report_that_host_is_already_set_up(
+    installation: data_directory.Installation, state: Path, *, as_json: bool
+) -> None:
     if as_json:
         print_json({"domain": installation.domain, "data": str(state)})
     print_message(f"{state} is complete already; no key and no setting was changed")

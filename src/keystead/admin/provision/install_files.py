@@ -23,7 +23,7 @@ from keystead.primitives.randomness import SystemRandomness
 STATE_DIRECTORIES: Final[Mapping[str, production.DirectoryOwnership]] = {
     **{name: production.describe_state_directory(name) for name, service in SERVICES.items() if service.has_state},
     production.DOMAIN_DIRECTORY.name: production.DOMAIN_DIRECTORY_OWNERSHIP,
-    production.REPOSITORY_DIRECTORY.name: production.REPOSITORY_DIRECTORY_OWNERSHIP,
+    production.KEY_REPOSITORY_DIRECTORY.name: production.KEY_REPOSITORY_OWNERSHIP,
 }
 
 
@@ -66,7 +66,7 @@ def install_state_files(
     _move_database_to_own_directory(incoming)
     for name in (*modules, *map(service_names.format_device_service_name, modules), *STATE_DIRECTORIES):
         directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
-        shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.REPOSITORY_DIRECTORY_OWNERSHIP}
+        shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.KEY_REPOSITORY_OWNERSHIP}
         is_volume = (
             name == service_names.EVENT_READER_SERVICE and prepend_root_directory(root, directory.path).is_dir()
         )  # empty, and still owned by root
@@ -77,7 +77,7 @@ def install_state_files(
 
 def _move_database_to_own_directory(incoming: Path) -> None:
     """Move the SQLite database into its own directory, so that all services that use it can get write access."""
-    directory = incoming / production.REPOSITORY_DIRECTORY.name
+    directory = incoming / production.KEY_REPOSITORY_DIRECTORY.name
     directory.mkdir(exist_ok=True)
     for path in sorted(incoming.glob(f"{data_directory.SQLITE_FILE}*")):
         suffix = path.name.removeprefix(str(data_directory.SQLITE_FILE))
@@ -213,7 +213,7 @@ def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoi
 
     Adds the symbolic links and files that operator commands expect to find there.
     """
-    if modules != service_names.DEFAULT_MODULES:
+    if modules != service_names.DEFAULT_MODULE_NAMES:
         service_names.write_module_list(state, modules)
     state.chmod(0o755)
     run = state / data_directory.RUN_DIRECTORY
@@ -225,7 +225,7 @@ def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoi
             production.RUNTIME_DIRECTORY / service_name / "socket",
         )
     _ensure_symlink(state / data_directory.SQLITE_FILE, production.SQLITE_FILE.relative_to(production.STATE_DIRECTORY))
-    endpoint.write_endpoint(state, endpoints)
+    endpoint.write_endpoint_file(state, endpoints)
 
 
 def _ensure_symlink(path: Path, target: Path) -> None:

@@ -42,7 +42,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 T = TypeVar("T")
 JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
-_LINK_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
+_LINK_SERVICE_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
 """Relative to the host's data directory."""
 _MODULE_PREFIX: Final = "module-"
 _WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
@@ -176,13 +176,15 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
             "the keys are in a SQLite file, which hosts cannot share",
             "move them: see docs/how-to/systemd.md, section PostgreSQL",
         )
-    key = OperatorPublicKey.from_line(decode_text(files.read_service_file(data / _LINK_PUBLIC_KEY_FILE)))
+    key = OperatorPublicKey.from_line(
+        decode_text(files.read_file_owned_by_service(data / _LINK_SERVICE_PUBLIC_KEY_FILE))
+    )
     link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
     if link is None:
         raise ForbiddenError(
             "the domain does not list the key with which this host connects to other hosts",
             "request a quorum's approval for the key by running: "
-            f"keystead domain request add-operator NAME {data / _LINK_PUBLIC_KEY_FILE} --permission link",
+            f"keystead domain request add-operator NAME {data / _LINK_SERVICE_PUBLIC_KEY_FILE} --permission link",
         )
     this_host = PeerHost(link.name, address, [name for name in configuration.offers if name.startswith(_MODULE_PREFIX)])
     invitation = Invitation(
@@ -202,7 +204,7 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     content = msgspec.json.format(msgspec.json.encode(invitation))
     files.write_new_file(output, content)
     if not prepend_root_directory(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
-        _write_other_hosts(root, [])
+        _write_file_listing_other_hosts(root, [])
     fingerprint = compute_document_fingerprint(content)
     if as_json:
         print_json({"invitation": str(output), "domain": installation.domain, "fingerprint": fingerprint})
@@ -247,7 +249,7 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
         )
     service_config.parse_tcp_address(applicant.host.address)
     hosts = [*(entry for entry in _read_other_hosts(root) if entry.name != applicant.host.name), applicant.host]
-    _write_other_hosts(root, hosts)
+    _write_file_listing_other_hosts(root, hosts)
     if as_json:
         print_json(
             {"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": applicant.host.address}
@@ -278,7 +280,7 @@ def _read_other_hosts(root: Path) -> list[PeerHost]:
     return [] if found is None else found.hosts
 
 
-def _write_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
+def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
     """Write the file that lists the other hosts for this host's services."""
     _, link = _read_link_configuration(root)
     file = prepend_root_directory(root, production.HOSTS_FILE)
@@ -306,7 +308,7 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         host = production_host.install_host(incoming, options)
         content = files.read_document(incoming.path / JOIN_REQUEST_FILE)
         system.HostDisk(host.state, public=True).write(JOIN_REQUEST_FILE, content)
-        _write_other_hosts(options.root, invitation.hosts)
+        _write_file_listing_other_hosts(options.root, invitation.hosts)
         _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
         production_host.remove_staging_directory(incoming)
     production_host.start_services(options)

@@ -22,7 +22,7 @@ ARCHIVER_SECRET_NAME: Final = "keystead-archiver"  # noqa: S105 - not a secret
 LINK_SERVICE_SECRET_SUFFIX: Final = "-link"  # noqa: S105 - not a secret
 _MAX_CONFIG_MAP_CHARACTERS: Final = 1_000_000
 """Kubernetes limits an object to 1 MiB."""
-_DOMAIN_DOCUMENT_COUNT_FILE: Final = "domain-size.json"
+_FILE_WITH_COUNT_OF_DOMAIN_DOCUMENTS: Final = "domain-size.json"
 """File with the number of domain documents and ConfigMaps, so that the chart and pods can check for missing ones."""
 _VOLUME_INITIALIZED_MARKER: Final = "filled"
 """Marks a pod's volume that has received its initial files. Backups of the pods contain it too."""
@@ -64,7 +64,7 @@ def build_objects(
     for_coordinator = replace(installation, repository=settings.locate_repository(service_names.COORDINATOR_SERVICE))
     texts |= {
         str(INSTALLATION_FILE): toml_io.dump(for_coordinator),
-        service_names.MODULE_LIST_FILE: toml_io.dump(service_names.ModuleList([*settings.modules])),
+        service_names.MODULE_LIST_FILE: toml_io.dump(service_names.SecurityModuleNames([*settings.modules])),
     }
     archiver = incoming / service_names.AUDIT_ARCHIVER_SERVICE
     if settings.audit_archives:
@@ -73,7 +73,9 @@ def build_objects(
         ).read_text()
     documents = _read_files_as_base64(incoming / DOMAIN_DIRECTORY)
     domain_maps = _build_domain_config_maps(documents)
-    texts[_DOMAIN_DOCUMENT_COUNT_FILE] = json.dumps({"documents": len(documents), "config_maps": len(domain_maps)})
+    texts[_FILE_WITH_COUNT_OF_DOMAIN_DOCUMENTS] = json.dumps(
+        {"documents": len(documents), "config_maps": len(domain_maps)}
+    )
     items = [
         _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
         *domain_maps,

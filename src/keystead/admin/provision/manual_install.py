@@ -75,4 +75,4 @@ def _derive_endpoint(front_end: schema.CryptographyConfiguration, root: Path) ->
     )
     scheme = "http" if certificate is None else "https"
     url = f"{scheme}://{up.choose_public_host_name(front_end.host, names)}:{front_end.port}"
-    return endpoint.Endpoint(url, front_end.regions[0].region, front_end.host, endpoint.SEPARATE_UNIX_USERS_MODE)
+    return endpoint.Endpoint(url, front_end.regions[0].region, front_end.host, endpoint.SEPARATE_USERS_ISOLATION)

@@ -36,7 +36,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 
-_USED_STAGING_DIRECTORY_NAME: Final = "incoming.finished"
+_STAGING_DIRECTORY_NAME_AFTER_INSTALL: Final = "incoming.finished"
 """The temporary data directory ``incoming`` is renamed to this once all its files are installed."""
 _DESTINATION_DATABASE_URL_FILE: Final = "database"
 """File in the temporary data directory that records the database to which the repository is being moved."""
@@ -62,12 +62,12 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     DEPLOYMENT_TARGETS[options.layout].install_prerequisites(options.root)
     accounts = DEPLOYMENT_TARGETS[options.layout].read_accounts(options.root)
     for directory in (
-        production.describe_state_directory(service_names.DEFAULT_MODULES[0]),
+        production.describe_state_directory(service_names.DEFAULT_MODULE_NAMES[0]),
         *install_files.STATE_DIRECTORIES.values(),
     ):
         accounts.look_up_ids(directory.user, directory.group)
     with _lock_state_directory(options.state_directory) as state:
-        _delete_used_staging_directory(state / _USED_STAGING_DIRECTORY_NAME)
+        _delete_used_staging_directory(state / _STAGING_DIRECTORY_NAME_AFTER_INSTALL)
         incoming = DataDirectory(state / production.INSTALL_STAGING_DIRECTORY)
         install_files.take_ownership(incoming.path)
         yield incoming
@@ -129,7 +129,7 @@ def start_services(options: HostOptions, *, wait: bool = False) -> None:
 
 
 async def _wait_until_healthy(state: Path) -> None:
-    endpoints = endpoint.read_endpoint(state)
+    endpoints = endpoint.read_endpoint_file(state)
     url = urlsplit(endpoints.url)
     try:
         async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
@@ -175,7 +175,7 @@ def build_first_start_plan(
 
 def remove_staging_directory(incoming: DataDirectory) -> None:
     """Remove the temporary data directory after all its files have been installed."""
-    finished = incoming.path.with_name(_USED_STAGING_DIRECTORY_NAME)
+    finished = incoming.path.with_name(_STAGING_DIRECTORY_NAME_AFTER_INSTALL)
     incoming.path.rename(finished)
     _delete_used_staging_directory(finished)
 
@@ -320,14 +320,14 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
         )
     if options.object_store is not None:
         storage_setup.install_object_store_credentials(options.object_store, incoming.path, options.state_directory)
-    installation = _finalize_installation(incoming, options)
+    installation = _set_up_chosen_database(incoming, options)
     choices = _build_production_settings(
         installation, service_names.read_module_list(incoming.path), incoming.path, options
     )
     return DEPLOYMENT_TARGETS[options.layout].write_deployment_files(incoming.path, installation, choices, options)
 
 
-def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Installation:
+def _set_up_chosen_database(incoming: DataDirectory, options: HostOptions) -> Installation:
     """Set up the chosen database with the keys from ``incoming``, and return the installation's settings."""
     installation = incoming.read_installation()
     if installation is None:
@@ -343,7 +343,7 @@ def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Ins
         database_setup.set_up_server(
             incoming.path, installation.domain, options, is_first=installation.repository is None
         )
-    return _switch_database(incoming, installation, options)
+    return _move_keys_to_chosen_database(incoming, installation, options)
 
 
 def _build_production_settings(
@@ -402,7 +402,7 @@ def _prepare_hsm_devices(
             devices[name] = service_names.read_hsm_configuration(file)
             disk = HostDisk(incoming / service_names.format_device_service_name(name))
             disk.write(production.HSM_PIN_FILE, files.read_document(Path(devices[name].pin_file)))
-            disk.write(production.HSM_SERVICE_DOMAIN_ID_FILE, installation.domain.encode())
+            disk.write(production.DOMAIN_ID_FILE_OF_HSM_SERVICE, installation.domain.encode())
     if devices and not DEPLOYMENT_TARGETS[options.layout].allows_host_libraries:
         raise ForbiddenError(
             f"the container images do not include the HSM library needed by {', '.join(devices)}",
@@ -411,7 +411,9 @@ def _prepare_hsm_devices(
     return devices
 
 
-def _switch_database(incoming: DataDirectory, installation: Installation, options: HostOptions) -> Installation:
+def _move_keys_to_chosen_database(
+    incoming: DataDirectory, installation: Installation, options: HostOptions
+) -> Installation:
     """Move the keys from SQLite to the database in ``options``, and give its password to the services that need it."""
     if options.database is None:
         return installation

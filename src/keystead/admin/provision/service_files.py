@@ -53,7 +53,7 @@ def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
     path = prepend_root_directory(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
     if path.exists():
         try:
-            key = OperatorKey.load(files.read_service_file(path))
+            key = OperatorKey.load(files.read_file_owned_by_service(path))
         except FormatError as error:
             raise ForbiddenError(
                 f"{path} is not an operator key: {error}",
@@ -83,7 +83,7 @@ def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ..
         certificate, key = create_self_signed(names, HostClock().now())
         write_private_file(root, service, TLS_KEY_FILE, key)
         write_private_file(root, service, path.name, certificate)  # last: it marks the pair as complete
-    write_public_file(root, production.locate_public_certificate(service), files.read_service_file(path))
+    write_public_file(root, production.locate_public_certificate(service), files.read_file_owned_by_service(path))
 
 
 def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:

@@ -26,7 +26,7 @@ from keystead.host.data_directory import (
     list_region_directories,
 )
 from keystead.host.listener import bind_listener, require_tls_unless_loopback
-from keystead.host.plan import IdentityEndpoint, StartupPlan, StoragePlan
+from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.persistence.engine import format_display_name, is_postgresql_url
 
 SUPERVISE_COMMAND: Final = "supervise"
@@ -65,7 +65,7 @@ def run_all_services(options: UpOptions) -> int:
     """Run all services until a signal stops them."""
     require_tls_unless_loopback(options.host, tls=options.tls_cert is not None)
     directory = DataDirectory(options.data.resolve())
-    endpoint.reject_production_directory(directory.path)
+    endpoint.require_development_data_directory(directory.path)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):
         terminal.print_message(problem)
@@ -91,7 +91,7 @@ def run_all_services(options: UpOptions) -> int:
 
 def _bind_storage_ports(
     data: Path, options: UpOptions, listeners: ExitStack, timeout_seconds: float
-) -> StoragePlan | None:
+) -> StorageStartupSettings | None:
     """Bind the storage service's port, and return all storage ports; None if storage is disabled.
 
     The socket stays open until the caller closes ``listeners``. Raises OperatorError.
@@ -105,7 +105,7 @@ def _bind_storage_ports(
         terminal.print_message(weed.warning)
     next_step = "choose another port with --storage-port"
     listener = listeners.enter_context(bind_listener(options.host, options.storage_port, next_step, timeout_seconds))
-    return StoragePlan(listener.getsockname()[1], listener.fileno(), object_store.choose_ports(data), weed)
+    return StorageStartupSettings(listener.getsockname()[1], listener.fileno(), object_store.choose_ports(data), weed)
 
 
 def _bind_identity_port(options: UpOptions, listeners: ExitStack, timeout_seconds: float) -> IdentityEndpoint | None:
@@ -159,7 +159,7 @@ def build_plan(
     options: UpOptions,
     listener: int,
     port: int,
-    storage: StoragePlan | None = None,
+    storage: StorageStartupSettings | None = None,
     identity: IdentityEndpoint | None = None,
 ) -> StartupPlan:
     """Return the startup plan for ``keystead up``, from its options and the settings in the data directory.
@@ -193,7 +193,7 @@ def build_plan(
         "tls_key": _resolve_optional_file(options.tls_key),
         "attestation_roots": tuple([_resolve_file(path) for path in options.attestation_roots]),
         "key_stores": _resolve_optional_file(options.key_stores, "TOML"),
-        "audit_archives": tuple(map(_resolve_destination, options.audit_archives)),
+        "audit_archives": tuple(map(_make_absolute_unless_url, options.audit_archives)),
     }
     return StartupPlan(
         **options.to_settings_dict() | checked,
@@ -413,7 +413,7 @@ def resolve_immutable_setting(name: str, requested: str | None, recorded: str | 
     return recorded
 
 
-def _resolve_destination(destination: str) -> str:
+def _make_absolute_unless_url(destination: str) -> str:
     """Return a URL unchanged, or the absolute path of a directory."""
     return destination if "://" in destination else str(Path(destination).absolute())
 

@@ -18,11 +18,11 @@ from keystead.admin.output.formatting import format_command, format_start_comman
 from keystead.admin.recovery.member import RecoveryMember, create_offline_module, load_offline_module, select_passphrase
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest, RecoverDomain
-from keystead.core.domain.recovery import plan_next_recovery_step
+from keystead.core.domain.recovery import plan_next_disaster_recovery_step
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
-    PublicIdentity,
+    ModulePublicKeysResponse,
     Response,
     encode_reply,
 )
@@ -140,7 +140,7 @@ def select_recovery_member(state: DomainState, name: str | None, former: Abstrac
     return msgspec.structs.replace(matches[0], role=MemberRole.ACTIVE)
 
 
-def create_replacement_modules(data: Path, state: DomainState) -> list[Member]:
+def create_replacements_for_lost_modules(data: Path, state: DomainState) -> list[Member]:
     """Create the modules that replace the lost ones, each in its own directory, and return them as members.
 
     Reuses the modules that an earlier run created. Otherwise creates as many as a first start does.
@@ -150,11 +150,12 @@ def create_replacement_modules(data: Path, state: DomainState) -> list[Member]:
     created = [_load_or_create_module(data / name) for name in names if (data / name / module_file.FILE_NAME).is_file()]
     new = [member for member in created if member.id not in known]
     new = new or [
-        _load_or_create_module(data / service_names.choose_new_module_name(data)) for _ in service_names.DEFAULT_MODULES
+        _load_or_create_module(data / service_names.choose_new_module_name(data))
+        for _ in service_names.DEFAULT_MODULE_NAMES
     ]
     for member in new:
         system.HostDisk(data / member.name).write(
-            service_names.locate_pinned_domain_id_file(member.name).name, state.domain.hex().encode()
+            service_names.locate_domain_id_file_of_module(member.name).name, state.domain.hex().encode()
         )
     return new
 
@@ -222,7 +223,10 @@ def write_destruction_confirmation(
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
         _write_response(
-            output, member.confirm_sealing_key_destruction(), ("record-destruction", f"file:{output}"), as_json=as_json
+            output,
+            member.confirm_sealing_keys_are_destroyed(),
+            ("record-destruction", f"file:{output}"),
+            as_json=as_json,
         )
     return ExitStatus.DONE
 
@@ -243,8 +247,8 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
     returning = select_recovery_member(domain.state, name, former)
     _harden_process()
     with _lock_data_directory(data):
-        change = plan_next_recovery_step(
-            domain.state, returning, create_replacement_modules(data.resolve(), domain.state)
+        change = plan_next_disaster_recovery_step(
+            domain.state, returning, create_replacements_for_lost_modules(data.resolve(), domain.state)
         )
     return write_request(source, domain, change, options)
 
@@ -312,6 +316,6 @@ def _write_response(output: Path, response: Response, request: Sequence[str], *,
     """Write the recovery member's response to a file, in the wire format that security modules use."""
     files.write_output(output, encode_reply(UNSOLICITED_CALL_NUMBER, response))
     if as_json:
-        fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, PublicIdentity) else {}
+        fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, ModulePublicKeysResponse) else {}
         print_json({"written": str(output), **fingerprint})
     print_message(f"written: {output}; next: {format_command('domain', 'request', *request)}")

@@ -12,9 +12,9 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC, hash_token
 from keystead.core.protocols.module_session.messages import (
+    ModulePublicKeysResponse,
     ProposedSealingKeyResponse,
-    PublicIdentity,
-    SealingKeyDestructionResponse,
+    SealingKeysDestroyedResponse,
 )
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
 from keystead.host.system import HostClock, HostDisk
@@ -33,11 +33,11 @@ class RecoveryMember:
         self._state_store = state_store
         self._membership = membership
 
-    def get_public_identity(self) -> PublicIdentity:
+    def get_public_identity(self) -> ModulePublicKeysResponse:
         """Return the member's public keys."""
         identity = self._state_store.identity
         public = identity.signing.public_key
-        return PublicIdentity(
+        return ModulePublicKeysResponse(
             public.ed25519, public.mldsa65, identity.sealing.public_key, identity.slot, identity.fingerprint
         )
 
@@ -48,12 +48,12 @@ class RecoveryMember:
         """
         return ProposedSealingKeyResponse(self._membership.propose_sealing_key(b""))
 
-    def confirm_sealing_key_destruction(self) -> SealingKeyDestructionResponse:
+    def confirm_sealing_keys_are_destroyed(self) -> SealingKeysDestroyedResponse:
         """Return a signed statement that this member's old sealing keys, which decrypted domain keys, are destroyed.
 
         Raises Refusal for an active member, which destroys each old key itself when it installs a domain token.
         """
-        return SealingKeyDestructionResponse(self._membership.attest_sealing_key_destruction())
+        return SealingKeysDestroyedResponse(self._membership.attest_that_old_keys_are_destroyed())
 
     def apply_approved_change(self, approved: ApprovedRequest, documents: DomainTokenFiles) -> int:
         """Apply an approved domain change on this member alone, and return the new domain version.
@@ -65,15 +65,15 @@ class RecoveryMember:
         token = documents.pending_domain_token
         if token is None or self._membership.pending_domain_token_hash != hash_token(token):
             token = self._membership.build_next_token(change_request.APPROVED_REQUEST_CODEC.encode(approved), now)
-            documents.publish_pending_token(token)
+            documents.write_pending_domain_token(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
             raise PromiseBroken("a different recovery request is still in progress, and must be finished first")
         promise = self._membership.promise_to_install_domain_token(token, None, now)
-        documents.publish_installed_token(version, token, {self._state_store.identity.id: promise})
+        documents.write_installed_domain_token(version, token, {self._state_store.identity.id: promise})
         self._membership.install_token(token, (promise,), b"", now)
         return version
 
-    def catch_up(self, domain: DomainDirectory) -> None:
+    def apply_missed_domain_changes(self, domain: DomainDirectory) -> None:
         """Apply all domain changes that were made while this member was offline.
 
         Raises OperatorError if ``domain`` conflicts with, or is older than, what this member has already applied.
@@ -82,7 +82,7 @@ class RecoveryMember:
             self._membership.install_genesis_document(domain.genesis)
             for predecessor, successor in domain.iter_verified_tokens():
                 if successor.state.version > self._membership.installed_domain.state.version:
-                    promises = domain.read_promises_to_install(predecessor, successor)
+                    promises = domain.read_promises_to_install_token(predecessor, successor)
                     self._membership.install_token(successor.encoded, promises, b"", HostClock().now())
         except OfferMissing:
             raise ForbiddenError(
@@ -123,13 +123,13 @@ def create_offline_module(medium: Path, domain: DomainDirectory, passphrase: Sec
         yield member
 
 
-def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
+def select_passphrase(directory: Path, passphrases: Sequence[Secret]) -> Secret:
     """Return the one of ``passphrases`` that decrypts the root secret in ``directory``, or else the first."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
             for secret in (
-                root_slot.RootSecretsUnderPassphrase(HostDisk(medium), SystemRandomness(), other)
+                root_slot.PassphraseProtectedRootSecrets(HostDisk(directory), SystemRandomness(), other)
                 .load_secrets()
                 .values()
             ):
@@ -139,14 +139,14 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
 
 
 @contextmanager
-def load_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def load_offline_module(directory: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Yield the recovery member (a security module that is kept offline) from ``directory``; raises OperatorError."""
-    if not (medium / module_file.FILE_NAME).is_file():
+    if not (directory / module_file.FILE_NAME).is_file():
         raise NotFoundError(
-            f"{medium} does not contain the files of a recovery member",
+            f"{directory} does not contain the files of a recovery member",
             "specify the directory that you created with 'keystead recovery make'",
         )
-    with _load_member(medium, domain, passphrase) as member:
+    with _load_member(directory, domain, passphrase) as member:
         yield member
 
 
@@ -157,12 +157,12 @@ def _load_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> I
     try:
         with passphrase:
             state_store = store.open_state_store(
-                root_slot.RootSecretsUnderPassphrase(disk, randomness, passphrase), disk, randomness
+                root_slot.PassphraseProtectedRootSecrets(disk, randomness, passphrase), disk, randomness
             )
             membership = Membership(state_store, lambda: domain.domain, randomness, lambda _: None)
             membership.install_stored_token()
             member = RecoveryMember(state_store, membership)
-            member.catch_up(domain)
+            member.apply_missed_domain_changes(domain)
             yield member
             member.close()
     finally:

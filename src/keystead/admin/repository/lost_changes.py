@@ -23,7 +23,7 @@ from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
-from keystead.persistence.lost_changes import LossSummary
+from keystead.persistence.lost_changes import DataLossSummary
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 T = TypeVar("T")
@@ -43,7 +43,7 @@ class LossReport(msgspec.Struct, frozen=True):
     keys: tuple[str, ...] = ()
 
 
-def describe_losses(losses: LossSummary) -> str:
+def describe_losses(losses: DataLossSummary) -> str:
     """Return a sentence that describes the missing changes."""
     text = (
         f"the database has gone back in time: it lacks {losses.changes} "
@@ -87,9 +87,9 @@ def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int
             f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {LOST_CHANGES_DOCS_PATH}"
         )
 
-    async def restore_changes(database: Database) -> tuple[int, LossSummary | None]:
+    async def restore_changes(database: Database) -> tuple[int, DataLossSummary | None]:
         if copy is not None:
-            await _record_losses_from_journal_copy(database, copy)
+            await _compare_database_with_journal_copy(database, copy)
         recovered = await lost_changes.recover_changes(database, lambda count: print_message(f"recovered: {count}"))
         return recovered, await lost_changes.summarize_losses(database)
 
@@ -147,7 +147,7 @@ async def _read_report(database: Database, *, as_json: bool) -> LossReport:
     return LossReport() if losses is None else LossReport(*losses, keys)
 
 
-async def _record_losses_from_journal_copy(database: Database, copy: Path) -> None:
+async def _compare_database_with_journal_copy(database: Database, copy: Path) -> None:
     with sqlite.open_read_only(copy) as connection:
         sqlite.require_unmodified_schema(connection)
     async with open_database_context(str(copy)) as evidence:

@@ -11,7 +11,7 @@ from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_versio
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import builtin_database
 from keystead.services.database.files import OLD_DATA_DIRECTORY
-from keystead.services.database.former_data import RETENTION_DAYS
+from keystead.services.database.former_data import OLD_DATA_RETENTION_DAYS
 
 _FAILOVER_DOCS_PATH: Final = "docs/how-to/database-failover.md"
 _UPGRADE_ADVICE: Final = "run deploy/systemd/install and keystead upgrade host on each host, the primary's last"
@@ -129,7 +129,7 @@ def list_warnings(servers: Sequence[ServerReport]) -> list[str]:
     if hosts := [server.host for server in servers if server.former_copies]:
         found.append(
             f"the database on {', '.join(hosts)} was copied anew, and its former data stays in "
-            f"{builtin_database.STATE_DIRECTORY / OLD_DATA_DIRECTORY} for up to {RETENTION_DAYS} days. "
+            f"{builtin_database.STATE_DIRECTORY / OLD_DATA_DIRECTORY} for up to {OLD_DATA_RETENTION_DAYS} days. "
             "If keys are missing, "
             f"see {_FAILOVER_DOCS_PATH}"
         )

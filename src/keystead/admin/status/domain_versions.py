@@ -33,7 +33,7 @@ async def _find_version_problem(link: LinkConfiguration) -> str:
         return "the link reaches no other host, so it cannot know the newest version of the domain"
     newest = load_pinned_domain(link.domain_directory, link.domain).state.version
     for name, address in link.offers.items():
-        if service_names.is_module(name) and (version := await _query_domain_version(address)) < newest:
+        if service_names.is_security_module_name(name) and (version := await _query_domain_version(address)) < newest:
             return f"{name} has version {version} of the domain, and others have {newest}"
     return ""
 

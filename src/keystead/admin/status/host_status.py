@@ -23,19 +23,19 @@ from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
-from keystead.core.identities.fetch_report import list_failures
+from keystead.core.identities.fetch_report import list_issuer_key_download_failures
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names, terminal
 from keystead.host.endpoint import (
     DOMAIN_MEMBERSHIP_HEALTH_COMPONENT,
-    SEPARATE_UNIX_USERS_MODE,
+    SEPARATE_USERS_ISOLATION,
     Endpoint,
     fetch_component_health,
-    format_identity_service_enrollment_hint,
+    format_hint_to_add_identity_service,
     format_principal_command,
-    read_endpoint,
+    read_endpoint_file,
 )
 from keystead.host.system import HostClock
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
@@ -43,7 +43,7 @@ from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.rotations import read_last_backup
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
-from keystead.transport.monitoring import read_reports
+from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address, parse_socket_path
 
 _UNKNOWN_VALUE_TEXT: Final = "unknown"
@@ -131,7 +131,7 @@ def show_status(data: Path, *, as_json: bool) -> int:
 
 
 async def _collect_status(data: Path) -> StatusReport:
-    endpoint = read_endpoint(data)
+    endpoint = read_endpoint_file(data)
     os.chdir(data)
     url = urlsplit(endpoint.url)
     domain, hosts = await _query_domain_status(), await _query_other_hosts()
@@ -212,7 +212,7 @@ def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], h
     """Return the processes that accept connections but have not responded."""
     if domain is None:
         return (
-            {next_steps.FRONT_END_OR_COORDINATOR_RUNNING} if service_checks.is_keystead_running(host, port) else set()
+            {next_steps.FRONT_END_OR_COORDINATOR_SENTINEL} if service_checks.is_keystead_running(host, port) else set()
         )
     silent = [module.name for module in domain.modules if not module.reachable]
     return service_checks.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
@@ -239,7 +239,7 @@ async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport
 
 async def _query_other_hosts() -> list[HostReport]:
     """Return the other hosts of the domain, and whether this host is connected to each."""
-    reports = await read_reports(
+    reports = await read_reports_from_processes(
         UnixNetwork(), {service_names.HOST_LINK_SERVICE: _find_monitoring_address(service_names.HOST_LINK_SERVICE)}
     )
     report = reports[service_names.HOST_LINK_SERVICE]
@@ -256,7 +256,7 @@ async def _query_database_servers(repository: str) -> tuple[list[ServerReport], 
     if not builtin_database.is_builtin_url(repository):
         return [], []
     (agent,) = (
-        await read_reports(
+        await read_reports_from_processes(
             UnixNetwork(),
             {service_names.DATABASE_AGENT_SERVICE: _find_monitoring_address(service_names.DATABASE_AGENT_SERVICE)},
         )
@@ -265,7 +265,7 @@ async def _query_database_servers(repository: str) -> tuple[list[ServerReport], 
 
 
 async def _read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
-    reports = await read_reports(
+    reports = await read_reports_from_processes(
         UnixNetwork(), {service_names.COORDINATOR_SERVICE: _find_monitoring_address(service_names.COORDINATOR_SERVICE)}
     )
     return continuous_status.summarize_continuous_backup(reports[service_names.COORDINATOR_SERVICE])
@@ -289,7 +289,7 @@ async def _collect_service_warnings() -> list[str]:
         (service_names.KMIP_SERVICE, partial(_find_kmip_service_warnings, now=now)),
     ):
         addresses = list_worker_addresses(_find_monitoring_address(service))
-        reports = await read_reports(
+        reports = await read_reports_from_processes(
             UnixNetwork(), {make_worker_address(service, n): address for n, address in enumerate(addresses, 1)}
         )
         for report in filter(None, reports.values()):  # also None if this user may not connect
@@ -312,7 +312,7 @@ def _find_kmip_service_warnings(report: MonitoringReport, now: float) -> list[st
 
 
 def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[str]:
-    failures = list_failures(report.samples)
+    failures = list_issuer_key_download_failures(report.samples)
     return [
         *find_identity_store_warnings(report),
         *kmip_status.find_client_warnings(report, now),
@@ -441,9 +441,9 @@ async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> lis
         endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
     )
     if not components.get(DOMAIN_MEMBERSHIP_HEALTH_COMPONENT, True):
-        return [f"the domain does not list the identity service: {format_identity_service_enrollment_hint(data)}"]
+        return [f"the domain does not list the identity service: {format_hint_to_add_identity_service(data)}"]
     failures = [] if components and all(components.values()) else ["the identity service does not work: read its log"]
-    reports = await read_reports(
+    reports = await read_reports_from_processes(
         UnixNetwork(), {service_names.IDENTITY_SERVICE: _find_monitoring_address(service_names.IDENTITY_SERVICE)}
     )
     return [*failures, *warn_if_any_host_name_accepted(reports[service_names.IDENTITY_SERVICE], endpoint.isolation)]
@@ -453,8 +453,8 @@ def warn_if_any_host_name_accepted(identity: MonitoringReport | None, isolation:
     """Return a warning if the identity service of a production host accepts requests signed for any host name."""
     if (
         identity is None
-        or isolation != SEPARATE_UNIX_USERS_MODE
-        or metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(0) not in identity.samples
+        or isolation != SEPARATE_USERS_ISOLATION
+        or metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(0) not in identity.samples
     ):
         return []
     risk = "the identity service accepts requests signed for any host, so a front end could forward them"

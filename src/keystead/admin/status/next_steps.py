@@ -14,7 +14,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
 from keystead.host import service_names
 from keystead.host.data_directory import LOG_DIRECTORY
-from keystead.host.endpoint import SHARED_UNIX_USER_MODE
+from keystead.host.endpoint import SHARED_USER_ISOLATION
 
 _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     "modules": ("no security module answers", "see the modules below, and never delete their files"),
@@ -33,7 +33,7 @@ _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     ),
 }
 """The problem and next step for each failed component, by its name in the response to ``GET /readyz``."""
-FRONT_END_OR_COORDINATOR_RUNNING: Final = "service"
+FRONT_END_OR_COORDINATOR_SENTINEL: Final = "service"
 """An entry of the ``running`` set that means that the front end or the coordinator accepts connections."""
 _OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
 
@@ -63,8 +63,8 @@ def find_problems(
     ``running`` tells slow services from stopped ones: it lists those that still accept connections. Modules appear by
     name, and the front end and the coordinator both appear as ``FRONT_END_OR_COORDINATOR_SENTINEL``.
     """
-    has_supervisor = isolation == SHARED_UNIX_USER_MODE
-    if not components and domain is None and FRONT_END_OR_COORDINATOR_RUNNING in running:
+    has_supervisor = isolation == SHARED_USER_ISOLATION
+    if not components and domain is None and FRONT_END_OR_COORDINATOR_SENTINEL in running:
         log = _suggest_reading_log(service_names.FRONT_END_SERVICE, data, has_supervisor=has_supervisor)
         yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
         return

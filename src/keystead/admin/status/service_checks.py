@@ -15,7 +15,7 @@ from keystead.host.config import production
 from keystead.host.config.schema import MetricsConfiguration
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import load
-from keystead.transport.monitoring import read_reports
+from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, is_listening
 
 _OPTIONAL_SERVICES: Final = [name for name, service in SERVICES.items() if service.enabled_by]
@@ -48,7 +48,7 @@ async def check_configured_services(directory: Path) -> tuple[list[Problem], lis
                 addresses[path.stem] = address
         except OperatorError as error:
             problems.append(Problem(error.problem, error.next_step))
-    reports = await read_reports(UnixNetwork(), addresses)
+    reports = await read_reports_from_processes(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
     return [*problems, *next_steps.find_systemd_service_problems(reports, slow)], _warn_about_unmonitored_services(
         directory, addresses

@@ -34,7 +34,7 @@ class SessionStore:
         self._show_link = show_link
         self._lock = Lock()
         self._sessions: dict[bytes, _Session] = {}
-        self._link_digest = self._issue_link()
+        self._link_digest = self._issue_login_link()
 
     def open_session(self, secret: str) -> str:
         """Exchange the secret in a login link for a session token.
@@ -54,7 +54,7 @@ class SessionStore:
             token = self._generate_secret()
             self._sessions[_hash_secret(token)] = _Session(link, self._clock.now() + SESSION_LIFETIME_MS)
             self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
-            self._link_digest = self._issue_link()
+            self._link_digest = self._issue_login_link()
             return token
 
     def require_session(self, token: str) -> None:
@@ -66,7 +66,7 @@ class SessionStore:
                 "You are not signed in. Open the newest link that 'keystead console' printed in your terminal.",
             )
 
-    def _issue_link(self) -> bytes:
+    def _issue_login_link(self) -> bytes:
         secret = self._generate_secret()
         self._show_link(secret)
         return _hash_secret(secret)

@@ -10,7 +10,7 @@ from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.ports import ChannelHandler, Clock, Network
 from keystead.errors import Refusal
 from keystead.host.config.schema import AuditTrailConfiguration
-from keystead.transport.audit_trail_server import ArchivableTrail, ArchiverConnection, RemovalPolicy
+from keystead.transport.audit_trail_server import ArchivableTrail, ArchiverConnection, AuditFileRemovalPolicy
 
 
 @asynccontextmanager
@@ -33,7 +33,7 @@ async def serve_audit_trail(
         yield
         return
     archiver = load_trusted_key(Path(configuration.archiver), "archiver") if configuration.archiver else None
-    terms = RemovalPolicy(archiver, RetentionPolicy(configuration.audit_keep, configuration.audit_share))
+    terms = AuditFileRemovalPolicy(archiver, RetentionPolicy(configuration.audit_keep, configuration.audit_share))
     accept = partial(connection, trail, clock, terms, on_refusal, on_removal)
     listener = await network.listen(configuration.audit_listen, accept)
     try:

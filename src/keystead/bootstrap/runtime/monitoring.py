@@ -11,7 +11,7 @@ from keystead.core import metrics
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.transport.monitoring import ReadReport, ReportSender, read_reports
+from keystead.transport.monitoring import ReadReport, ReportSender, read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address
 
 _PROC_SELF_DIRECTORY: Final = Path("/proc/self")
@@ -62,7 +62,7 @@ def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callab
         addresses = [] if monitoring is None else list_worker_addresses(monitoring)
         if len(addresses) < 2:  # noqa: PLR2004 - several
             return {"": await report()}
-        return await read_reports(
+        return await read_reports_from_processes(
             UnixNetwork(), {str(number): address for number, address in enumerate(addresses, start=1)}
         )
 

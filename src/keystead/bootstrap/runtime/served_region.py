@@ -16,7 +16,7 @@ from keystead.host.config import schema
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
 from keystead.persistence import domain_directory, key_reader, key_writer, measured
 from keystead.persistence.engine import (
@@ -85,7 +85,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
         ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
         database writer.
         """
-        records = RecordLocator(self.reader, self.cache)
+        records = KeyRecordLoader(self.reader, self.cache)
         return RequestExecutor(
             records,
             self.cache,
@@ -98,7 +98,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
 
 
 def build_components_for_region(
-    configuration: schema.RegionWithDatabaseConfiguration,
+    configuration: schema.ServedRegionConfiguration,
     domains: Mapping[Region, domain_directory.DomainDirectory],
     identity: session_keeper.OperatorIdentity,
     network: Network,
@@ -145,7 +145,7 @@ def build_components_for_region(
     )
 
 
-async def require_readable_repository(repository: str) -> None:
+async def require_readable_key_repository(repository: str) -> None:
     """Raise OperatorError unless the key repository's database can be read and has a supported schema."""
     await wait_for_database_address(repository)
     try:

@@ -79,7 +79,7 @@ RegionalConfiguration: TypeAlias = (
 """The configuration of a service that connects to the modules of several regions."""
 
 
-class ModuleAddressReceiver(Protocol):
+class ReconfigurableModulePool(Protocol):
     """A pool of connections to the modules of a domain."""
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str], /) -> None:
@@ -142,7 +142,7 @@ async def watch_certificate(
 
 
 def create_module_address_updater(
-    pools: Mapping[Region, ModuleAddressReceiver],
+    pools: Mapping[Region, ReconfigurableModulePool],
 ) -> Callable[[RegionalConfiguration], None]:
     """Return a function that updates the module addresses of each region; regions added later need a restart."""
 

@@ -65,7 +65,7 @@ class TrustedRegions:
         """Return the state of a region's domain; None if none is configured or the file is not loaded yet."""
         return None if self._states is None else self._states.get(region)
 
-    def is_known_to_exclude(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Return whether the region is known to be untrusted: the list of trusted regions is loaded and lacks it."""
         return self._states is not None and region not in self._states
 

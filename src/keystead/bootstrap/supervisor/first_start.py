@@ -13,12 +13,7 @@ import msgspec
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.genesis import GenesisDocument, MemberSignature
-from keystead.core.domain.quorum import (
-    KEY_ROTATION_REQUEST_KINDS,
-    KeyRotationQuorumRule,
-    OperatorThreshold,
-    QuorumRules,
-)
+from keystead.core.domain.quorum import KEY_ROTATION_REQUEST_KINDS, OperatorThreshold, QuorumRules, RuleForRequestKind
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
@@ -108,10 +103,10 @@ async def create_domain(
         body, signed.operators, tuple(sorted(signatures, key=lambda signature: signature.member))
     )
     encoded = genesis.GENESIS_DOCUMENT_CODEC.encode(complete)
-    genesis.verify_genesis(encoded)
+    genesis.verify_genesis_document(encoded)
     for client in modules.values():
         if not isinstance(
-            await client.send_admin_request(messages.AdoptGenesis(encoded)), messages.InstallationResponse
+            await client.send_admin_request(messages.AdoptGenesis(encoded)), messages.DomainTokenInstalledResponse
         ):
             raise FormatError("unexpected response from a module: it did not confirm that it joined the new domain")
     return encoded
@@ -125,7 +120,7 @@ async def propose_first_domain_key(
     randomness: Randomness,
 ) -> bytes:
     """Have a module generate the first domain key, and return the domain token (signed domain state) that adds it."""
-    state = genesis.verify_genesis(encoded_genesis)
+    state = genesis.verify_genesis_document(encoded_genesis)
     request = change_request.CODEC.encode(
         ChangeRequest(
             state.domain,
@@ -163,14 +158,14 @@ def _build_quorum_rules(founders: tuple[InitialOperator, ...], quorum: int | Non
     has_service_governors = len(governors) > len(people)
     return QuorumRules(
         OperatorThreshold(quorum or len(people), people),
-        tuple(KeyRotationQuorumRule(kind, everyone) for kind in sorted(KEY_ROTATION_REQUEST_KINDS))
+        tuple(RuleForRequestKind(kind, everyone) for kind in sorted(KEY_ROTATION_REQUEST_KINDS))
         if has_service_governors
         else (),
     )
 
 
 def _build_domain_member(name: str, response: messages.Response) -> Member:
-    if not isinstance(response, messages.PublicIdentity):
+    if not isinstance(response, messages.ModulePublicKeysResponse):
         raise FormatError("unexpected response from the module: expected its public keys")
     return Member.from_public_keys(
         name, IdentityPublicKey(ed25519=response.ed25519, mldsa65=response.mldsa65), response.sealing, response.slot
@@ -186,7 +181,9 @@ def _extract_signature(response: messages.Response) -> bytes:
 def _sign_genesis_as_initial_operators(
     body: bytes, founders: tuple[InitialOperator, ...]
 ) -> tuple[change_request.OperatorSignature, ...]:
-    signatures = [genesis.sign_as_operator(body, founder.to_operator().id, founder.key) for founder in founders]
+    signatures = [
+        genesis.sign_genesis_document_as_operator(body, founder.to_operator().id, founder.key) for founder in founders
+    ]
     return tuple(sorted(signatures, key=lambda signature: signature.operator))
 
 
@@ -204,7 +201,9 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
     """
     genesis_path = location.directory / DOMAIN_DIRECTORY / GENESIS_FILE
     try:
-        unfinished = genesis.verify_genesis(genesis_path.read_bytes()).domain_id if genesis_path.exists() else None
+        unfinished = (
+            genesis.verify_genesis_document(genesis_path.read_bytes()).domain_id if genesis_path.exists() else None
+        )
         await upgrade(url)
         async with open_database_context(url) as database:
             if not await is_database_unused(database, unfinished):
@@ -290,14 +289,14 @@ async def run_first_start(
         token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
         request = sign_request_to_install_token(token, person.to_operator().id, person.key)
-        await install_first_token(
+        await install_first_domain_token(
             network, service_names.format_regional_address(location, service_names.COORDINATOR_SERVICE), request
         )
     directory = DataDirectory(Path(plan.data) / location.directory)
     credentials = _ensure_root_credentials(plan, location, randomness)
     if credentials is not None:
         endpoint.write_credentials(directory.path, credentials)
-    if modules != service_names.DEFAULT_MODULES:
+    if modules != service_names.DEFAULT_MODULE_NAMES:
         service_names.write_module_list(directory.path, modules)
     installation = Installation(
         account_id=plan.account_id,
@@ -318,7 +317,7 @@ async def start_modules_of_joining_host(
     randomness: Randomness,
     *,
     domain: str,
-) -> dict[str, messages.PublicIdentity]:
+) -> dict[str, messages.ModulePublicKeysResponse]:
     """Start the modules of a host that joins a domain, and return their public keys by name."""
     names = service_names.list_initial_modules(plan.modules)
     for name in names:
@@ -331,7 +330,7 @@ async def start_modules_of_joining_host(
         )
         async with keep_connected(client):
             identities[name] = messages.expect_response(
-                messages.PublicIdentity, await client.send_admin_request(messages.Identify())
+                messages.ModulePublicKeysResponse, await client.send_admin_request(messages.Identify())
             )
     return identities
 
@@ -348,7 +347,7 @@ def _start_modules(
 
 def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
     """Record the domain ID for a module, which then never joins any other domain."""
-    file = location.directory / service_names.locate_pinned_domain_id_file(module)
+    file = location.directory / service_names.locate_domain_id_file_of_module(module)
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
@@ -390,10 +389,10 @@ def _ensure_root_credentials(
         return endpoint.read_credentials(Path(plan.data))
     credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION_SERVICE)), randomness)
     policies = (_ALLOW_DESCRIBE_DOMAIN_POLICY,) if plan.allows_domain_view else ()
-    return endpoint.RootCredentials(*credentials.create_root(AccountId(plan.account_id), policies))
+    return endpoint.RootCredentials(*credentials.create_root_user(AccountId(plan.account_id), policies))
 
 
-async def install_first_token(network: Network, address: str, request: InstallDomainTokenRequest) -> None:
+async def install_first_domain_token(network: Network, address: str, request: InstallDomainTokenRequest) -> None:
     """Have the coordinator install the first domain token, retrying until the coordinator has become the leader.
 
     The caller must set a timeout.

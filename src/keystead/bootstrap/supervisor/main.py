@@ -259,10 +259,10 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
     # The first region creates the keys of the services and the root user that all regions share.
     served = await _start_region(plan, first, supervisor)
     regions = (served, *await asyncio.gather(*(_start_region(plan, location, supervisor) for location in further)))
-    _add_services(plan, supervisor, regions)
+    _start_remaining_services(plan, supervisor, regions)
     await endpoint.wait_until_healthy(plan.host, plan.port, tls=plan.tls_cert is not None)
     if plan.storage is not None:
-        from keystead.host.object_store import wait_until_usable  # noqa: PLC0415  # see _add_services
+        from keystead.host.object_store import wait_until_usable  # noqa: PLC0415  # see _start_remaining_services
 
         await wait_until_usable(plan.storage.object_store_ports)
     if plan.identity is not None and not await endpoint.wait_for_identity_service(
@@ -270,22 +270,24 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
     ):
         try_print_message(
             "the domain does not list the identity service",
-            endpoint.format_identity_service_enrollment_hint(Path(plan.data)),
+            endpoint.format_hint_to_add_identity_service(Path(plan.data)),
         )
     for name in select_tls_servers(plan):
-        from keystead.bootstrap.supervisor.tls_servers import wait_for_tls_server  # noqa: PLC0415  # see _add_services
+        from keystead.bootstrap.supervisor.tls_servers import wait_for_tls_server  # noqa: PLC0415  # see _start_remaining_services
 
         await wait_for_tls_server(name, Path(plan.data), served.domain)
     for location in plan.region_directories:
         endpoints = endpoint.Endpoint(
             plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_service_url
         )
-        endpoint.write_endpoint(location.directory, endpoints)
+        endpoint.write_endpoint_file(location.directory, endpoints)
     try_print_lines(*format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at).split("\n"))
     return regions
 
 
-def _add_services(plan: StartupPlan, supervisor: Supervisor, regions: Sequence[supervised.RegionSpec]) -> None:
+def _start_remaining_services(
+    plan: StartupPlan, supervisor: Supervisor, regions: Sequence[supervised.RegionSpec]
+) -> None:
     """Start all services except the modules and coordinators, which are already running."""
     if plan.storage is not None:
         from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
@@ -301,7 +303,7 @@ def _add_services(plan: StartupPlan, supervisor: Supervisor, regions: Sequence[s
 
         if server.tls_cert is None:
             ensure_server_certificate(Path(name), server.tls_names)
-    supervised.write_partner_domains_file(regions)
+    supervised.write_trusted_regions_file(regions)
     for process in supervised.prepare_services(plan, regions):
         supervisor.add(process)
 
@@ -350,7 +352,7 @@ keystead is ready ({seconds:.1f} s)
   account      {plan.account_id}
 {access_key}
   data         {plan.data}
-  isolation:   {endpoint.SHARED_UNIX_USER_MODE}
+  isolation:   {endpoint.SHARED_USER_ISOLATION}
 
 try it in another shell:
   eval "$({program} env --data {shlex.quote(plan.data)})"

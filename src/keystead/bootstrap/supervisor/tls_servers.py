@@ -11,7 +11,7 @@ from keystead.errors import PeerUnavailable
 from keystead.host import service_names
 from keystead.host.config.service_table import SERVICES, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 from keystead.host.data_directory import DOMAIN_DIRECTORY
-from keystead.host.endpoint import POLL_INTERVAL_SECONDS
+from keystead.host.endpoint import READINESS_POLL_INTERVAL_SECONDS
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import try_print_message
 from keystead.identifiers import DomainId
@@ -56,4 +56,4 @@ async def wait_for_tls_server(name: str, data: Path, domain: str) -> None:
         with suppress(PeerUnavailable):
             if not (await read_report(UnixNetwork(), address)).problem:
                 return
-        await asyncio.sleep(POLL_INTERVAL_SECONDS)
+        await asyncio.sleep(READINESS_POLL_INTERVAL_SECONDS)

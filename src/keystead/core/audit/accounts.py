@@ -12,11 +12,11 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from keystead.core.audit import blocks
-from keystead.core.audit.blocks import AccountHashChainHead, AccountRecords, AuditRecord, RecordBlock
+from keystead.core.audit.blocks import AuditRecord, AuditRecordsForAccount, HashChainHead, RecordBlock
 from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
 
-MIN_FORMAT_LEVEL: Final = 3
+MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP: Final = 3
 """Lowest format level at which modules separate audit records by account, as LookupEvents requires."""
 _ARN_ACCOUNT_INDEX: Final = 4
 _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
@@ -29,9 +29,9 @@ _CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent
 """The caller's condition keys that other accounts may see."""
 PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 """Other accounts always see this condition key."""
-_MAX_BYTES_PER_RECORD_GROUP: Final = 1024 * 1024
+_MAX_ENCODED_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
-_ACCOUNT_CHAIN_END_BYTES: Final = 60
+_CHECKPOINT_BYTES_PER_ACCOUNT: Final = 60
 """Approximate size of one account's entry in a HashChainCheckpoint."""
 
 
@@ -41,7 +41,7 @@ class AccountHashChainTracker:
     The audit records of one account are linked by hashes, so that a reader can verify that none of them is missing.
     """
 
-    def __init__(self, version: Literal[1, 2], ends: Mapping[str, AccountHashChainHead], since: int = 0) -> None:
+    def __init__(self, version: Literal[1, 2], ends: Mapping[str, HashChainHead], since: int = 0) -> None:
         """Continue each account's hash chain from its entry in ``ends``.
 
         ``version`` is the format version of the audit files. Version 1 has no separate hash chain for each account.
@@ -51,25 +51,27 @@ class AccountHashChainTracker:
         self.version: Final = version
         self.since: Final = since
         self.ends = dict(ends)
-        self._pending_ends: dict[str, AccountHashChainHead] = {}
+        self._pending_ends: dict[str, HashChainHead] = {}
         """Chain ends that take effect once the last built block is written."""
         self._bytes_since_ends_block = inf
         """Infinite until the first HashChainCheckpoint is written."""
 
-    def get_chain_head(self, account: str) -> AccountHashChainHead:
+    def get_chain_head(self, account: str) -> HashChainHead:
         """Return the newest position in an account's hash chain."""
         return self.ends.get(account, blocks.HEAD_OF_EMPTY_HASH_CHAIN)
 
-    def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.RecordsByAccountBlock:
+    def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.GroupedRecordBlock:
         """Convert a batch of audit records into the next block to append to the audit file."""
         if self.version == 1:
             return frame
         written: list[bytes] = []
         self._pending_ends = {}
         for account, own in _group_by_account(frame).items():
-            uses = AccountRecords(frame.time, account, self.get_chain_head(account), own.standings, own.keys, own.uses)
+            uses = AuditRecordsForAccount(
+                frame.time, account, self.get_chain_head(account), own.standings, own.keys, own.uses
+            )
             self._pending_ends[account] = _append_encoded_records(uses, written)
-        return blocks.RecordsByAccountBlock(tuple(written))
+        return blocks.GroupedRecordBlock(tuple(written))
 
     def commit_block(self, size: int) -> None:
         """Record that a block of ``size`` bytes was written, and advance the hash chains of its accounts."""
@@ -77,22 +79,22 @@ class AccountHashChainTracker:
         self._pending_ends = {}
         self._bytes_since_ends_block += size
 
-    def build_chain_heads_block_if_due(self) -> blocks.AccountHashChainHeadsBlock | None:
+    def build_checkpoint_if_due(self) -> blocks.HashChainCheckpoint | None:
         """Return a checkpoint for the start of an audit file, or None if it is too early for another one.
 
         A checkpoint lists the newest hash of each account's hash chain. It is due once the data written since the last
         checkpoint is as large as a new checkpoint. This limit stops checkpoints from taking more space than the audit
         records when there are many accounts and short files.
         """
-        is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
-        return blocks.AccountHashChainHeadsBlock(self.since, dict(self.ends)) if is_due else None
+        is_due = self.version > 1 and self._bytes_since_ends_block >= _CHECKPOINT_BYTES_PER_ACCOUNT * len(self.ends)
+        return blocks.HashChainCheckpoint(self.since, dict(self.ends)) if is_due else None
 
-    def commit_chain_heads_block(self) -> None:
+    def mark_checkpoint_written(self) -> None:
         """Note that a checkpoint was written, by resetting the byte count that decides when the next one is due."""
         self._bytes_since_ends_block = 0
 
 
-def compute_chain_heads_from_first_file(first: Buffer) -> Mapping[str, AccountHashChainHead]:
+def compute_initial_hash_chain_heads(first: Buffer) -> Mapping[str, HashChainHead]:
     """Return the newest hash of each account's hash chain, computed from the records in the first audit file.
 
     The first audit file of a new installation is in format 1, which has no per-account hash chains. A module writes
@@ -108,17 +110,17 @@ def compute_chain_heads_from_first_file(first: Buffer) -> Mapping[str, AccountHa
     return accounts.ends
 
 
-def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> AccountHashChainHead:
+def _append_encoded_records(uses: AuditRecordsForAccount, written: list[bytes]) -> HashChainHead:
     """Encode an account's audit records, append them to ``written``, and return the new head of its hash chain.
 
     A large group of records is split into several smaller groups.
     """
     content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
-    if len(content) > _MAX_BYTES_PER_RECORD_GROUP and half:
+    if len(content) > _MAX_ENCODED_RECORDS_BYTES and half:
         end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
         return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
     written.append(content)
-    return AccountHashChainHead(uses.last_sequence_number, blocks.compute_account_digest(content))
+    return HashChainHead(uses.last_sequence_number, blocks.compute_account_digest(content))
 
 
 @lru_cache(1024)
@@ -151,13 +153,13 @@ def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
     for use in frame.uses:
         # A key's owner gets the record only if the caller was authorized to use the key. Otherwise a caller could add
         # events to any account's history, or discover keys, just by naming their ARNs.
-        owners = [_get_owner_account(frame.keys[index]) for index in use.keys[: _count_authorized_keys(use)]]
+        owners = [_get_owner_account(frame.keys[index]) for index in use.keys[: _count_keys_caller_may_use(use)]]
         for account in dict.fromkeys((callers[use.claims_index], *owners)):
             grouped.setdefault(account, []).append(use)
     return {account: _redact_for_account(select_records(frame, uses), account) for account, uses in grouped.items()}
 
 
-def _count_authorized_keys(use: AuditRecord) -> int:
+def _count_keys_caller_may_use(use: AuditRecord) -> int:
     """Return how many of an audit record's KMS keys, from the first on, are known to have passed authorization.
 
     - All of them, if the request or any item of a batch succeeded.
@@ -171,12 +173,12 @@ def _count_authorized_keys(use: AuditRecord) -> int:
     return 0 if all(code in _PRE_AUTHORIZATION_ERRORS for code, _, _ in failures) else 1
 
 
-def list_visible_keys(use: AuditRecord, keys: Sequence[str], caller: str) -> tuple[str, ...]:
+def list_key_arns_visible_to_caller(use: AuditRecord, keys: Sequence[str], caller: str) -> tuple[str, ...]:
     """Return the key ARNs that may be shown in an event: keys that the caller's account owns or the caller may use.
 
     Showing other keys would reveal that they exist, who owns them, or which alias they have.
     """
-    admitted = _count_authorized_keys(use)
+    admitted = _count_keys_caller_may_use(use)
     return tuple([arn for index, arn in enumerate(keys) if index < admitted or _get_owner_account(arn) == caller])
 
 
@@ -188,7 +190,7 @@ def _redact_for_account(frame: RecordBlock, account: str) -> RecordBlock:
     return replace(frame, standings=tuple(standings))
 
 
-def select_records(frame: RecordBlock | AccountRecords, uses: Sequence[AuditRecord]) -> RecordBlock:
+def select_records(frame: RecordBlock | AuditRecordsForAccount, uses: Sequence[AuditRecord]) -> RecordBlock:
     """Build a new block from some of the audit records in ``frame``.
 
     ``uses`` lists the records to keep. Caller details and KMS keys that only the other records refer to are omitted.

@@ -51,7 +51,7 @@ class ReadLiveAuditFileRequest(msgspec.Struct, frozen=True, array_like=True, tag
     """Byte offset of the chunk."""
 
 
-class AccountChainEndRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class HashChainHeadRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Request for the head (newest link) of an account's hash chain. The response is HashChainHeadResponse."""
 
     account: str
@@ -93,7 +93,7 @@ class LiveAuditFileChunk(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Empty at the end of the written data, or if the file is not on disk."""
 
 
-class AccountChainEndResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class HashChainHeadResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The head of an account's hash chain, signed by the module."""
 
     statement: bytes
@@ -111,18 +111,14 @@ class TrailErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 Request: TypeAlias = (
-    TrailStatusRequest
-    | ReadAuditFileRequest
-    | RemoveAuditFileRequest
-    | ReadLiveAuditFileRequest
-    | AccountChainEndRequest
+    TrailStatusRequest | ReadAuditFileRequest | RemoveAuditFileRequest | ReadLiveAuditFileRequest | HashChainHeadRequest
 )
 Response: TypeAlias = (
     TrailStatus
     | AuditFileChunk
     | RemoveAuditFileResponse
     | LiveAuditFileChunk
-    | AccountChainEndResponse
+    | HashChainHeadResponse
     | TrailErrorResponse
 )
 REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request for an audit trail")
@@ -186,7 +182,7 @@ def is_disk_space_low(free: int, disk: int) -> bool:
     return free < _MIN_FREE_DISK_FRACTION * disk
 
 
-def is_last_or_next_file_in_archive(part: Buffer, archived: TrailReader) -> bool:
+def is_file_consistent_with_archive(part: Buffer, archived: TrailReader) -> bool:
     """Return whether an audit file follows or equals the last archived one; raises FormatError."""
     header = read_header(part)
     if header.part == archived.part + 1:

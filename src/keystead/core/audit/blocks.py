@@ -132,7 +132,7 @@ class SignatureBlock(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Signs the previous digest with Ed25519; modules also sign it with ML-DSA-65."""
 
 
-class AccountHashChainHead(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class HashChainHead(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The end of one account's hash chain, in a whole audit trail or in the portion that was read."""
 
     uses: NonNegativeInt
@@ -141,10 +141,10 @@ class AccountHashChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """Digest of the AuditRecordsForAccount that contain this record; INITIAL_CHAIN_DIGEST if there is none."""
 
 
-HEAD_OF_EMPTY_HASH_CHAIN: Final = AccountHashChainHead(0, INITIAL_CHAIN_DIGEST)
+HEAD_OF_EMPTY_HASH_CHAIN: Final = HashChainHead(0, INITIAL_CHAIN_DIGEST)
 
 
-class AccountHashChainHeadsBlock(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class HashChainCheckpoint(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Lists where each account's hash chain ends in the preceding audit files.
 
     In some files of version 2, this block follows the header.
@@ -154,15 +154,15 @@ class AccountHashChainHeadsBlock(msgspec.Struct, frozen=True, array_like=True, t
     """Time at which the per-account hash chains start. Earlier records are in files of version 1, which have no such
     chains. 0 if there are no earlier records.
     """
-    ends: Mapping[str, AccountHashChainHead]
+    ends: Mapping[str, HashChainHead]
 
 
-class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditRecordsForAccount(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The audit records of one frame that belong to one account. Other fields are as in RecordBlock."""
 
     time: int
     account: str
-    before: AccountHashChainHead
+    before: HashChainHead
     """The end of the account's hash chain before these records."""
     standings: tuple[bytes, ...]
     keys: tuple[str, ...]
@@ -174,18 +174,20 @@ class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.before.uses + len(self.uses)
 
 
-class RecordsByAccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
+class GroupedRecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
     """The audit records of one frame, grouped by account."""
 
     accounts: tuple[bytes, ...]
     """Encoded AuditRecordsForAccount."""
 
 
-Block = Header | RecordBlock | SignatureBlock | AccountHashChainHeadsBlock | RecordsByAccountBlock
+Block = Header | RecordBlock | SignatureBlock | HashChainCheckpoint | GroupedRecordBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
-CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountHashChainHeadsBlock(0, {}))[:-2]
+ENCODED_CHECKPOINT_PREFIX: Final = _codec.encode(HashChainCheckpoint(0, {}))[:-2]
 """The first bytes of every encoded HashChainCheckpoint."""
-ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
+ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AuditRecordsForAccount]] = StrictCodec(
+    AuditRecordsForAccount, "an account's uses"
+)
 
 
 def encode_audited_claims(claims: CallerClaims) -> bytes:

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from keystead.core.audit.accounts import list_visible_keys
-from keystead.core.audit.blocks import AccountRecords
+from keystead.core.audit.accounts import list_key_arns_visible_to_caller
+from keystead.core.audit.blocks import AuditRecordsForAccount
 from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS, verify_signed_chain_head
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.operations.table import OPERATIONS
@@ -32,13 +32,13 @@ class CounterKey(NamedTuple):
     """The name of the role session; empty for other callers."""
 
 
-def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
+def iter_counters(records: AuditRecordsForAccount) -> Iterator[CounterKey]:
     """Yield the counters to increment for these audit records: one per record, and one per KMS key in a record."""
     slot = records.time // TIME_SLOT_DURATION_MS
     for use in records.uses:
         account, caller, session, operation = _parse_caller_and_operation(records.standings[use.claims_index])
         # Counts must not reveal a key that the event itself hides.
-        keys = list_visible_keys(use, [records.keys[index] for index in use.keys], account)
+        keys = list_key_arns_visible_to_caller(use, [records.keys[index] for index in use.keys], account)
         for arn in {"", *keys}:
             yield CounterKey(slot, arn, caller, operation, bool(use.code), session)
 

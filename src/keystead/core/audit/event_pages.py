@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
     HEAD_OF_EMPTY_HASH_CHAIN,
-    AccountHashChainHead,
-    AccountRecords,
+    AuditRecordsForAccount,
+    HashChainHead,
     compute_account_digest,
 )
 from keystead.core.audit.reading import AuditEntry, iter_entries
@@ -66,7 +66,7 @@ class VerifiedEvents(msgspec.Struct, gc=False):
 
     Holding one event more than fits on a page is enough to know where the next page starts.
     """
-    older_end: AccountHashChainHead
+    older_end: HashChainHead
     """The end of the account's hash chain before these events."""
     has_more: bool
     """Whether there are older events."""
@@ -82,14 +82,14 @@ class VerifiedEvents(msgspec.Struct, gc=False):
         """The position at which the next page starts."""
         if self.entries:
             entry, digest = self.entries[-1]
-            return AuditTrailCursor(self.module, AccountHashChainHead(entry.account_number, digest))
+            return AuditTrailCursor(self.module, HashChainHead(entry.account_number, digest))
         return AuditTrailCursor(self.module, self.older_end if self.has_more else HEAD_OF_EMPTY_HASH_CHAIN)
 
 
 def verify_events(
     response: AuditTrailEvents,
     query: EventQuery,
-    end: AccountHashChainHead | None,
+    end: HashChainHead | None,
     ed25519: bytes | None,
     now: int,
     *,
@@ -110,7 +110,7 @@ def verify_events(
     if query.attribute:
         _require_descending_order(last, uses)
     else:
-        _require_complete_chain(response, query.start, end, uses, digests)
+        _require_unbroken_hash_chain(response, query.start, end, uses, digests)
     if response.has_more and not uses:
         raise TrailBroken("the event reader reported more events, but returned none")
     entries: list[tuple[AuditEntry, bytes]] = []
@@ -129,7 +129,7 @@ def verify_events(
     )
 
 
-def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -> list[AuditEntry]:
+def _list_newest_entries(module: ModuleId, records: AuditRecordsForAccount, last: int) -> list[AuditEntry]:
     """Return at most MAX_EVENTS_PER_PAGE + 1 audit entries up to sequence number ``last``, newest first."""
     end = min(len(records.uses), last - records.before.uses)
     start = max(end - MAX_EVENTS_PER_PAGE - 1, 0)
@@ -158,7 +158,7 @@ def verify_signed_chain_head(
     return statement
 
 
-def _decode_account_records(encoded: bytes, query: EventQuery) -> AccountRecords:
+def _decode_account_records(encoded: bytes, query: EventQuery) -> AuditRecordsForAccount:
     records = ACCOUNT_RECORDS_CODEC.decode(encoded)
     # A faulty or malicious reader must not leak one account's events to another.
     if records.account != query.account:
@@ -166,7 +166,7 @@ def _decode_account_records(encoded: bytes, query: EventQuery) -> AccountRecords
     return records
 
 
-def _require_descending_order(last: int, uses: Iterable[AccountRecords]) -> None:
+def _require_descending_order(last: int, uses: Iterable[AuditRecordsForAccount]) -> None:
     """Raise TrailBroken unless sequence numbers descend from ``last``. Otherwise paging might never end."""
     for records in uses:
         if records.last_sequence_number > last or not records.uses:
@@ -174,11 +174,11 @@ def _require_descending_order(last: int, uses: Iterable[AccountRecords]) -> None
         last = records.before.uses
 
 
-def _require_complete_chain(
+def _require_unbroken_hash_chain(
     response: AuditTrailEvents,
     start: int,
-    expected_end: AccountHashChainHead | None,
-    uses: Sequence[AccountRecords],
+    expected_end: HashChainHead | None,
+    uses: Sequence[AuditRecordsForAccount],
     digests: Sequence[bytes],
 ) -> None:
     """Raise TrailBroken unless the records form an unbroken chain up to ``expected_end``.
@@ -226,7 +226,7 @@ def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[Aud
     return taken
 
 
-def find_modules_with_unconfirmed_events(
+def find_modules_with_stale_results(
     trails: Iterable[QueryResultForModule], members: Mapping[ModuleId, bytes]
 ) -> dict[ModuleId, int]:
     """Return the modules whose newest audit events may be missing from the query results.

@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
-from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, HOST_USER_PREFIX, IDENTITY_STORE_RESOURCE
+from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, IDENTITY_STORE_RESOURCE, OS_USER_NAME_PREFIX
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.printable import escape_unprintable
@@ -197,8 +197,8 @@ def _build_user_identity(claims: CallerClaims) -> UserIdentity:
         return UserIdentity("AWSAccount", claims.context.get(PRINCIPAL_ID_CONDITION_KEY, ""), account_id=account)
     if not arn.startswith("arn:"):
         # The caller is an operating system user, or is identified by a web identity token's issuer and subject.
-        is_host = arn.startswith(HOST_USER_PREFIX)
-        name = arn.removeprefix(HOST_USER_PREFIX) if is_host else arn.partition("|")[2]
+        is_host = arn.startswith(OS_USER_NAME_PREFIX)
+        name = arn.removeprefix(OS_USER_NAME_PREFIX) if is_host else arn.partition("|")[2]
         return UserIdentity("Unknown" if is_host else "WebIdentityUser", arn, user_name=name)
     if attached is None:
         return UserIdentity("Root", account, arn, account, session_context=_build_session_context(claims))

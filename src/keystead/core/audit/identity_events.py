@@ -16,7 +16,7 @@ IDENTITY_STORE_RESOURCE: Final = "register"
 """Used in place of an ARN for the identity store as a whole."""
 CLI_ACTION_PREFIX: Final = "keystead"
 """Prefix of actions performed on the host itself, like ``iam`` for AWS IAM requests."""
-HOST_USER_PREFIX: Final = "host:"
+OS_USER_NAME_PREFIX: Final = "host:"
 """Prefix of the name of an operating system user, who has no ARN."""
 AffectedResources: TypeAlias = Mapping[str, Mapping[str, str]]
 """Details of each created, changed or used resource, by ARN or ``IDENTITY_STORE_RESOURCE``."""
@@ -34,14 +34,14 @@ class IdentityAuditEvent(msgspec.Struct, frozen=True):
     """The error code; empty if it succeeded."""
 
 
-def build_host_event(request_id: bytes, user: str, name: str, service: OperatorId) -> IdentityAuditEvent:
+def build_event_for_local_action(request_id: bytes, user: str, name: str, service: OperatorId) -> IdentityAuditEvent:
     """Return the audit event for a local action, such as a CLI command, as opposed to an API request.
 
     ``user`` is who performed the action, normally an operating system user. ``service`` is the ID of the authentication
     service that records the event.
     """
     return IdentityAuditEvent(
-        request_id, CallerClaims(f"{HOST_USER_PREFIX}{user}", "", "", f"{CLI_ACTION_PREFIX}:{name}", service, {})
+        request_id, CallerClaims(f"{OS_USER_NAME_PREFIX}{user}", "", "", f"{CLI_ACTION_PREFIX}:{name}", service, {})
     )
 
 
@@ -50,7 +50,7 @@ def is_identity_event(claims: CallerClaims) -> bool:
     return ":" in claims.action
 
 
-def build_identity_block(events: Sequence[IdentityAuditEvent], now: int) -> RecordBlock:
+def build_audit_block_from_events(events: Sequence[IdentityAuditEvent], now: int) -> RecordBlock:
     """Return the audit trail block that records these events."""
     names: dict[str, int] = {}
     uses = [

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from keystead.core.audit.accounts import list_visible_keys, select_records
-from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, AccountHashChainHead, AccountRecords
+from keystead.core.audit.accounts import list_key_arns_visible_to_caller, select_records
+from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, AuditRecordsForAccount, HashChainHead
 from keystead.core.audit.events import KEY_RESOURCE_TYPE, KMS_EVENT_SOURCE
 from keystead.core.audit.reading import AuditEntry, iter_entries
 from keystead.core.operations.table import OPERATIONS
@@ -36,12 +36,14 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
         found.add(("ReadOnly", "false" if operation.mutates else "true"))
     if claims.attached is not None and claims.attached.role:
         found.add(("Username", parse_user_name(claims.attached.role)))
-    for arn in list_visible_keys(entry.use, entry.keys, claims.account):
+    for arn in list_key_arns_visible_to_caller(entry.use, entry.keys, claims.account):
         found |= {("ResourceType", KEY_RESOURCE_TYPE), ("ResourceName", arn), ("ResourceName", arn.rpartition("/")[2])}
     return found
 
 
-def filter_by_attribute(module: ModuleId, uses: AccountRecords, query: EventQuery) -> Iterator[AccountRecords]:
+def filter_by_attribute(
+    module: ModuleId, uses: AuditRecordsForAccount, query: EventQuery
+) -> Iterator[AuditRecordsForAccount]:
     """Yield the audit records that match the query's attribute; raises FormatError.
 
     Each match is wrapped in its own AuditRecordsForAccount, which includes only that record's caller and keys.
@@ -49,5 +51,5 @@ def filter_by_attribute(module: ModuleId, uses: AccountRecords, query: EventQuer
     for entry in iter_entries(module, uses):
         if (query.attribute, query.value) in list_lookup_attributes(entry):
             own = select_records(uses, (entry.use,))
-            before = AccountHashChainHead(entry.account_number - 1, INITIAL_CHAIN_DIGEST)
-            yield AccountRecords(uses.time, uses.account, before, own.standings, own.keys, own.uses)
+            before = HashChainHead(entry.account_number - 1, INITIAL_CHAIN_DIGEST)
+            yield AuditRecordsForAccount(uses.time, uses.account, before, own.standings, own.keys, own.uses)

@@ -41,7 +41,7 @@ class AuditEntry(msgspec.Struct, frozen=True, gc=False):
     """Sequence number among the account's records, from 1; 0 in audit files of version 1."""
 
 
-def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AccountRecords) -> Iterator[AuditEntry]:
+def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AuditRecordsForAccount) -> Iterator[AuditEntry]:
     """Yield the entries of a block of audit records, without trail-wide sequence numbers.
 
     Raises FormatError if the block's time is invalid, or if a record refers to a caller or key that the block lacks.
@@ -49,7 +49,7 @@ def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AccountRecor
     if not 0 <= block.time < _MAX_TIMESTAMP_MS:
         raise FormatError("a block of an audit trail was written at no time")
     standings = [decode_caller_claims(standing) for standing in block.standings]
-    before = block.before.uses if isinstance(block, blocks.AccountRecords) else None
+    before = block.before.uses if isinstance(block, blocks.AuditRecordsForAccount) else None
     try:
         for position, use in enumerate(block.uses, 1):
             keys = tuple([block.keys[index] for index in use.keys])
@@ -82,7 +82,7 @@ class TrailReader:
         """Number of bytes after that block, which do not form a complete block."""
         self.is_torn = False
         """Whether a crash while writing one block explains those bytes."""
-        self.accounts: dict[str, blocks.AccountHashChainHead] = {}
+        self.accounts: dict[str, blocks.HashChainHead] = {}
         """The end of each account's hash chain, for the accounts seen so far."""
         self.since = 0
         """Time at which the per-account hash chains start; 0 if they start with the first record."""
@@ -175,9 +175,9 @@ class TrailReader:
                 self.signed = self.uses
             case blocks.RecordBlock() if not is_by_account:
                 yield from self._assign_sequence_numbers(iter_entries(author, block))
-            case blocks.AccountHashChainHeadsBlock() if is_by_account:
-                self._apply_account_chain_ends(block)
-            case blocks.RecordsByAccountBlock() if is_by_account:
+            case blocks.HashChainCheckpoint() if is_by_account:
+                self._load_checkpoint(block)
+            case blocks.GroupedRecordBlock() if is_by_account:
                 for encoded in block.accounts:
                     yield from self._read_account_records(author, encoded)
             case _:
@@ -199,7 +199,7 @@ class TrailReader:
         yield from self._assign_sequence_numbers(
             entry for entry in iter_entries(author, records) if entry.standing.account == records.account
         )
-        self.accounts[records.account] = blocks.AccountHashChainHead(
+        self.accounts[records.account] = blocks.HashChainHead(
             records.last_sequence_number, blocks.compute_account_digest(encoded)
         )
 
@@ -209,7 +209,7 @@ class TrailReader:
             self.time = entry.time
             yield replace(entry, number=self.uses)
 
-    def _apply_account_chain_ends(self, block: blocks.AccountHashChainHeadsBlock) -> None:
+    def _load_checkpoint(self, block: blocks.HashChainCheckpoint) -> None:
         """Store where each account's hash chain ends; raises FormatError if that contradicts the blocks read so far."""
         if self.has_all_accounts and (self.accounts, self.since) != (block.ends, block.since):
             raise FormatError("an audit trail does not say where the uses of its accounts end")
@@ -229,7 +229,7 @@ def can_verify_file_on_its_own(beginning: Buffer) -> bool:
     """
     header, _, end = _read_first_block(beginning)
     return header.version == 1 or bytes(beginning[end + blocks.LENGTH_PREFIX_BYTES :]).startswith(
-        blocks.CHAIN_ENDS_BLOCK_PREFIX
+        blocks.ENCODED_CHECKPOINT_PREFIX
     )
 
 

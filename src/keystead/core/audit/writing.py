@@ -19,7 +19,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
 """Size at which a new audit file starts. A module reads the last file at startup, in a quarter of a second."""
-MAX_SHARED_AUDIT_FILE_BYTES: Final = 1024 * 1024
+MAX_MULTI_PROCESS_FILE_BYTES: Final = 1024 * 1024
 """Size at which a new file starts in an audit trail that CLI commands also write. It is smaller than
 MAX_AUDIT_FILE_BYTES, because each command must first read the last file.
 """
@@ -124,18 +124,18 @@ class AuditTrail:
 
         Raises ``NotWrittenDown`` if the audit trail cannot be written.
         """
-        if self._accounts.version == 1 and self._permitted.allows(accounts.MIN_FORMAT_LEVEL):
+        if self._accounts.version == 1 and self._permitted.allows(accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP):
             self._finish_audit_file()
             if self._part == 1:
                 self._accounts = accounts.AccountHashChainTracker(
-                    2, accounts.compute_chain_heads_from_first_file(self._log.read(1))
+                    2, accounts.compute_initial_hash_chain_heads(self._log.read(1))
                 )
             else:
                 self._accounts = accounts.AccountHashChainTracker(
                     2, {}, self._last_record_time + 1 if self._uses else 0
                 )
 
-    def get_account_chain_head(self, account: str) -> blocks.AccountHashChainHead:
+    def get_account_chain_head(self, account: str) -> blocks.HashChainHead:
         """Return the head (newest link) of an account's hash chain in a module's audit trail.
 
         Raises NeedsHigherLevel or NotReady if the module may not write per-account hash chains yet, and
@@ -143,11 +143,11 @@ class AuditTrail:
         """
         self._enable_per_account_hash_chains()
         if self._accounts.version == 1:
-            self._permitted.require_at_least(accounts.MIN_FORMAT_LEVEL)
+            self._permitted.require_at_least(accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP)
         return self._accounts.get_chain_head(account)
 
     @property
-    def separated_by_account_since(self) -> int:
+    def per_account_chains_start_time(self) -> int:
         """The time at which the per-account hash chains start; 0 if they cover all records."""
         return self._accounts.since
 
@@ -202,7 +202,7 @@ class AuditTrail:
         """Number of the newest audit file; 0 if there is none."""
         return self._part
 
-    def read_live_file(self, part: int, start: int, size: int) -> bytes:
+    def read_unfinished_file(self, part: int, start: int, size: int) -> bytes:
         """Return a chunk of an audit file that may still grow; raises OSError."""
         # Even a finished file ends in preallocated zeros until the next one begins. A reader that saw them and then
         # found them gone would conclude that the audit trail was replaced.
@@ -237,7 +237,7 @@ class AuditTrail:
             self._start_audit_file()
 
     def _start_audit_file(self) -> None:
-        version, ends = self._accounts.version, self._accounts.build_chain_heads_block_if_due()
+        version, ends = self._accounts.version, self._accounts.build_checkpoint_if_due()
         header = blocks.build_header(self._signer.public_key, self._part + 1, self._uses, self._digest, version)
         written, digest = blocks.encode_block(header, blocks.INITIAL_CHAIN_DIGEST, self._mac)
         if ends is not None:
@@ -249,7 +249,7 @@ class AuditTrail:
         self._part, self._digest, self._size, self._first_record_time = header.part, digest, len(written), 0
         if ends is not None or version == 1:
             self._first_needed_part = header.part
-            self._accounts.commit_chain_heads_block()
+            self._accounts.mark_checkpoint_written()
 
     def _append(self, block: blocks.Block) -> None:
         written, digest = blocks.encode_block(block, self._digest, self._mac)
@@ -317,7 +317,7 @@ class MultiProcessAuditTrail(AuditTrail):
             self._part, self._uses, self._digest, self._size = newest, end.uses, end.digest, end.end
             self._is_signed, is_torn = end.signed == end.uses, bool(end.trailing_bytes)
         self._log.resume_at_offset(self._part, self._size)
-        if is_torn or self._size >= MAX_SHARED_AUDIT_FILE_BYTES:
+        if is_torn or self._size >= MAX_MULTI_PROCESS_FILE_BYTES:
             self._size = 0  # the next block begins a new audit file
 
     def _read_appended_blocks(self) -> bool:

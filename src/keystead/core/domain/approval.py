@@ -2,14 +2,14 @@
 
 import msgspec
 
-from keystead.core.domain.change_preview import preview_state
+from keystead.core.domain.change_preview import compute_domain_state_after_change
 from keystead.core.domain.change_request import CHANGES_WITHOUT_NEW_DOMAIN_TOKEN, ApprovedRequest, ChangeRequest
 from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import (
     require_quorum_under_new_rules,
+    verify_change_request,
     verify_change_request_signatures,
-    verify_request,
 )
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import OperatorId
@@ -29,14 +29,18 @@ def compute_approval_progress(
     """Verify a change request's signatures; return who has signed, who still can, and whether there is a quorum.
 
     Raises the errors of ``succession.verify_request``, except QuorumNotMet, and those of
-    ``change_preview.preview_state``.
+    ``change_preview.compute_domain_state_after_change``.
     """
     signers = verify_change_request_signatures(state, approved)
-    after = None if isinstance(request.change, CHANGES_WITHOUT_NEW_DOMAIN_TOKEN) else preview_state(state, request)
+    after = (
+        None
+        if isinstance(request.change, CHANGES_WITHOUT_NEW_DOMAIN_TOKEN)
+        else compute_domain_state_after_change(state, request)
+    )
     rules = [domain.rules.get_rule(request.kind) for domain in (state, after) if domain is not None]
     remaining_signers = frozenset(OperatorId(name) for rule in rules for name in iter_operators(rule)) - signers
     try:
-        verify_request(state, token, approved, now)
+        verify_change_request(state, token, approved, now)
         if after is not None:
             require_quorum_under_new_rules(after, request, approved)
     except QuorumNotMet:

@@ -10,7 +10,11 @@ import msgspec
 
 from keystead.core.domain import change_request
 from keystead.core.domain.changes import could_removal_lose_hsm_keys, derive_domain_key_id
-from keystead.core.domain.fingerprints import FingerprintCheck, compute_operator_fingerprint, list_fingerprint_checks
+from keystead.core.domain.fingerprints import (
+    FingerprintCheck,
+    compute_operator_fingerprint,
+    list_fingerprints_to_compare,
+)
 from keystead.core.domain.hosts import EMPTY_HOST_HISTORY, HostHistory, find_services_without_host
 from keystead.core.domain.quorum import RequestKind, count_min_signers, find_indispensable_operators
 from keystead.core.domain.rule_syntax import format_operator_name, format_rule
@@ -24,12 +28,12 @@ from keystead.core.domain.state import (
     SealingKeyRecord,
     compute_module_fingerprint,
 )
-from keystead.core.domain.succession import apply_request
+from keystead.core.domain.succession import apply_change_request
 from keystead.identifiers import ModuleId
 
 _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
-_MEMORY_ONLY_WARNING: Final = (
+_ROOT_SECRETS_IN_MEMORY_WARNING: Final = (
     "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
     "good; add a recovery member, or one with another slot"
 )
@@ -59,7 +63,7 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.MarkSealingKeysDestroyed: (
         "shredding receipts will state that these sealing keys are destroyed, as the module attested"
     ),
-    change_request.ChangeParameters: "a shorter retirement leaves less time to notice that a key is still needed",
+    change_request.ReplaceDomainSettings: "a shorter retirement leaves less time to notice that a key is still needed",
     change_request.ReplaceDomainAttributes: (
         "by signing, you confirm these attributes: customers rely on what the domain demands"
     ),
@@ -109,8 +113,8 @@ def preview_change(
     summary = _summarize_change(before, request.change)
     if isinstance(request.change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
         return ChangePreview(summary, (), warnings, ())
-    after = preview_state(before, request)
-    compared = tuple(list_fingerprint_checks(request.change, before))
+    after = compute_domain_state_after_change(before, request)
+    compared = tuple(list_fingerprints_to_compare(request.change, before))
     return ChangePreview(
         summary, tuple(_diff_states(before, after)), (*warnings, *list_state_warnings(after)), compared
     )
@@ -118,7 +122,7 @@ def preview_change(
 
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return warnings about a domain's configuration, such as having only one security module."""
-    warnings = (_MEMORY_ONLY_WARNING,) if state.is_memory_only else ()
+    warnings = (_ROOT_SECRETS_IN_MEMORY_WARNING,) if state.is_memory_only else ()
     if len(state.members) > 1:
         return warnings
     only = state.members[0].name
@@ -138,13 +142,13 @@ def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:
     return (warning,)
 
 
-def preview_state(before: DomainState, request: change_request.ChangeRequest) -> DomainState:
+def compute_domain_state_after_change(before: DomainState, request: change_request.ChangeRequest) -> DomainState:
     """Return the domain state that the request would produce.
 
     A domain key that the request adds does not exist yet, so its cryptographic commitment is a placeholder. Raises the
     errors of ``succession.apply_change_request``.
     """
-    return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_KEY_COMMITMENT})
+    return apply_change_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_KEY_COMMITMENT})
 
 
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
@@ -160,7 +164,7 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
         "parameters": (
             f"a domain key is retired for {format_duration(state.parameters.retirement_ms)} before it may be dropped",
         ),
-        "placement": tuple(_describe_placement_attributes(state)),
+        "placement": tuple(_describe_domain_attributes(state)),
         "dropped domain keys": tuple(
             f"{format_short_id(key.id)}  of versions {key.added_version} to {key.dropped_version - 1}"
             for key in state.dropped
@@ -233,7 +237,7 @@ def _describe_rules(state: DomainState) -> Iterator[str]:
         yield f"{format_request_kind(routine_rule.kind)}: {format_rule(routine_rule.rule, state)}"
 
 
-def _describe_placement_attributes(state: DomainState) -> Iterator[str]:
+def _describe_domain_attributes(state: DomainState) -> Iterator[str]:
     placement = state.placement
     for demanded, party_kind in (
         (placement.required_of_modules, "module"),
@@ -306,7 +310,7 @@ SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[D
     ),
     change_request.RenewSealingKey: lambda _, __: "replace the sealing key of one member",
     change_request.MarkSealingKeysDestroyed: lambda _, __: "record that a module destroyed its former sealing keys",
-    change_request.ChangeParameters: lambda _, __: "replace the parameters",
+    change_request.ReplaceDomainSettings: lambda _, __: "replace the parameters",
     change_request.ReplaceDomainAttributes: lambda _, __: "change attributes, or what the domain demands",
     change_request.DiscardDamagedKeys: lambda _, change: (
         f"discard the damaged parts of these keys: {', '.join(entry.key for entry in change.keys)}"
@@ -335,7 +339,7 @@ def _warn_of_services_without_host(
     before: DomainState, change: change_request.DomainChange, history: HostHistory
 ) -> Iterator[str]:
     """Yield a warning if a change removes hosts but keeps a module or service that may run on one of them."""
-    if not isinstance(change, change_request.RemoveHost) or not before.get_operators_with(Permission.LINK):
+    if not isinstance(change, change_request.RemoveHost) or not before.get_operators_with_permission(Permission.LINK):
         return
     leaving = {*change.members, *change.operators}
     staying = [part for part in find_services_without_host(before, history) if part.id not in leaving]
@@ -348,7 +352,7 @@ def _warn_of_services_without_host(
 
 
 def _warn_of_discarded_keys(_: DomainState, change: change_request.DiscardDamagedKeys) -> Iterator[str]:
-    yield from map(_describe_lost_key, change.keys)
+    yield from map(_describe_loss_of_damaged_key, change.keys)
 
 
 def _warn_of_lost_members(
@@ -374,7 +378,7 @@ def _warn_of_members_declared_lost(
         yield f"you state that these members are destroyed and will never run again: {names}"
 
 
-def _describe_lost_key(damaged: change_request.DamagedKey) -> str:
+def _describe_loss_of_damaged_key(damaged: change_request.DamagedKey) -> str:
     if damaged.is_lost:
         return f"lost permanently: all of {damaged.key}, and all data encrypted with it"
     versions = ", ".join(map(str, damaged.versions))

@@ -15,7 +15,7 @@ from keystead.core.domain.quorum import QuorumRules, RequestKind
 from keystead.core.domain.state import DomainSettings, Member, Operator, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.identifiers import KeyId, OperatorId, key_id_from_arn
-from keystead.primitives.openssh import OperatorKey, has_default_parameters
+from keystead.primitives.openssh import OperatorKey, uses_ssh_keygen_defaults
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
 CHANGE_REQUEST_TYPE_NAME: Final = "keystead change request"
@@ -112,7 +112,7 @@ class MarkSealingKeysDestroyed(msgspec.Struct, frozen=True, array_like=True, tag
     attestation: bytes
 
 
-class ChangeParameters(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PARAMETERS)):
+class ReplaceDomainSettings(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PARAMETERS)):
     """Replace the domain's settings."""
 
     parameters: DomainSettings
@@ -187,7 +187,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         return (self.member, *self.other_members)
 
 
-def omit_other_members_if_empty(fields: list[Any]) -> None:
+def omit_empty_field_from_add_host(fields: list[Any]) -> None:
     """Remove ``other_members`` from an encoded AddHost if it is empty, because Keystead 0.2 has no such field."""
     if not fields[-1]:
         fields.pop()
@@ -237,7 +237,7 @@ DomainChange: TypeAlias = (
     | ReinstateDomainKey
     | RenewSealingKey
     | MarkSealingKeysDestroyed
-    | ChangeParameters
+    | ReplaceDomainSettings
     | DiscardDamagedKeys
     | AddHost
     | ReplaceDomainAttributes
@@ -278,7 +278,7 @@ REQUEST_KINDS: Final = {
     ReinstateDomainKey: RequestKind.REINSTATE_DOMAIN_KEY,
     RenewSealingKey: RequestKind.RENEW_HOLDER,
     MarkSealingKeysDestroyed: RequestKind.RECORD_DESTRUCTION,
-    ChangeParameters: RequestKind.CHANGE_PARAMETERS,
+    ReplaceDomainSettings: RequestKind.CHANGE_PARAMETERS,
     DiscardDamagedKeys: RequestKind.DISCARD_DAMAGED,
     AddHost: RequestKind.ADD_HOST,
     ReplaceDomainAttributes: RequestKind.CHANGE_PLACEMENT,
@@ -289,7 +289,7 @@ REQUEST_KINDS: Final = {
 def _omit_empty_optional_fields(request: list[Any]) -> None:
     change = request[ChangeRequest.__struct_fields__.index("change")]
     if change[0] == RequestKind.ADD_HOST:
-        omit_other_members_if_empty(change)
+        omit_empty_field_from_add_host(change)
 
 
 CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(
@@ -341,7 +341,7 @@ def get_required_format_level(approved: ApprovedRequest) -> int:
         else []
     )
     is_new = is_new or any(member.hsm_rsa_modulus for member in members)
-    is_unusual = not all(has_default_parameters(SSHSIG_NAMESPACE, entry.signature) for entry in approved.signatures)
+    is_unusual = not all(uses_ssh_keygen_defaults(SSHSIG_NAMESPACE, entry.signature) for entry in approved.signatures)
     return 2 if is_new or is_unusual else 1
 
 

@@ -12,18 +12,18 @@ import msgspec
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain import holders as destruction
 from keystead.core.domain.holders import (
-    add_sealing_key_records,
-    get_domain_version_when_joined,
+    add_sealing_keys_to_history,
+    get_version_that_added_member,
     mark_sealing_keys_destroyed,
     record_member_departure,
     record_sealing_key_replacement,
 )
-from keystead.core.domain.offer import update_member_with_proposed_key
+from keystead.core.domain.offer import apply_proposed_sealing_key
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainKeyStatus,
     DomainState,
-    DroppedKey,
+    DroppedDomainKey,
     Member,
     MemberRole,
     Permission,
@@ -53,7 +53,7 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
         raise StateMismatch(
             "cannot create a new version of the domain: this kind of request does not change the domain"
         )
-    after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
+    after = _HANDLERS_BY_CHANGE_TYPE[type(request.change)](before, request.change, request.predecessor)
     if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
     _check_all_members_can_get_domain_keys(before, after)
@@ -80,7 +80,7 @@ def _check_required_placement_attributes(after: DomainState) -> None:
     See M38 in the threat model.
     """
     placement = after.placement
-    governing = after.get_operators_with(Permission.GOVERN).values()
+    governing = after.get_operators_with_permission(Permission.GOVERN).values()
     for required, parties in (
         (placement.required_of_modules, after.members),
         (placement.required_of_operators, governing),
@@ -111,7 +111,9 @@ def _add_member(before: DomainState, change: change_request.AddMember, _: bytes)
         raise StateMismatch("the module is already a member")
     members = tuple(sorted((*before.members, change.member), key=lambda member: member.id))
     return _replace(
-        before, members=members, holders=add_sealing_key_records(before.holders, (change.member,), before.version + 1)
+        before,
+        members=members,
+        holders=add_sealing_keys_to_history(before.holders, (change.member,), before.version + 1),
     )
 
 
@@ -171,7 +173,7 @@ def could_removal_lose_hsm_keys(before: DomainState, leaving: Collection[bytes])
     remaining = [
         member.id for member in before.members if member.role is MemberRole.ACTIVE and member.id not in leaving
     ]
-    return not any(get_domain_version_when_joined(before.holders, module) <= oldest for module in remaining)
+    return not any(get_version_that_added_member(before.holders, module) <= oldest for module in remaining)
 
 
 def _remove_module(before: DomainState, module: ModuleId) -> DomainState:
@@ -213,13 +215,17 @@ def _change_rules(before: DomainState, change: change_request.ReplaceQuorumRules
     return _replace(before, rules=change.rules)
 
 
-def _replace_domain_settings(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
+def _replace_domain_settings(
+    before: DomainState, change: change_request.ReplaceDomainSettings, _: bytes
+) -> DomainState:
     if change.parameters == before.parameters:
         raise StateMismatch("the request would leave the domain's parameters unchanged")
     return _replace(before, parameters=change.parameters)
 
 
-def _change_placement(before: DomainState, change: change_request.ReplaceDomainAttributes, _: bytes) -> DomainState:
+def _replace_domain_attributes(
+    before: DomainState, change: change_request.ReplaceDomainAttributes, _: bytes
+) -> DomainState:
     if change.placement == before.placement:
         raise StateMismatch("the request would leave the attributes of modules and operators unchanged")
     return _replace(before, placement=change.placement)
@@ -260,12 +266,12 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
             "a request that drops a domain key cannot also remove half or more of the active modules: "
             "remove the unavailable modules with a separate request first"
         )
-    renewed = [update_member_with_proposed_key(after, predecessor, change.key, offer) for offer in change.offers]
+    renewed = [apply_proposed_sealing_key(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
-    _require_new_sealing_keys_from_all(after, renewed)
+    _require_new_key_from_each_member(after, renewed)
     for member in renewed:
         after = _replace_sealing_key(after, member)
-    dropped = DroppedKey(entry.id, entry.added_version, before.version + 1)
+    dropped = DroppedDomainKey(entry.id, entry.added_version, before.version + 1)
     return _replace(
         after,
         domain_keys=tuple(key for key in before.domain_keys if key is not entry),
@@ -273,7 +279,7 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     )
 
 
-def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]) -> None:
+def _require_new_key_from_each_member(after: DomainState, renewed: list[Member]) -> None:
     offering = [member.id for member in renewed]
     if offering != sorted(set(offering)):
         raise StateMismatch("the modules' new public keys must be sorted by module ID, with at most one key per module")
@@ -287,7 +293,7 @@ def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]
 def _rotate_sealing_key_of_member(
     before: DomainState, change: change_request.RenewSealingKey, predecessor: bytes
 ) -> DomainState:
-    return _replace_sealing_key(before, update_member_with_proposed_key(before, predecessor, b"", change.offer))
+    return _replace_sealing_key(before, apply_proposed_sealing_key(before, predecessor, b"", change.offer))
 
 
 def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
@@ -309,7 +315,7 @@ def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _
         if member.id not in listed:
             after = _remove_module(after, member.id)
     joining = [member for member in change.members if not _is_existing_member(before, member)]
-    holders = add_sealing_key_records(after.holders, joining, before.version + 1)
+    holders = add_sealing_keys_to_history(after.holders, joining, before.version + 1)
     after = _replace(after, members=change.members, holders=holders)
     if not any(member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in after.members):
         raise StateMismatch(
@@ -329,7 +335,7 @@ def _is_existing_member(before: DomainState, member: Member) -> bool:
     return True
 
 
-def _record_sealing_key_destruction(
+def _mark_sealing_keys_destroyed(
     before: DomainState, change: change_request.MarkSealingKeysDestroyed, _: bytes
 ) -> DomainState:
     module, version = destruction.verify_destruction_attestation(before.domain, change.attestation)
@@ -339,7 +345,7 @@ def _record_sealing_key_destruction(
     return _replace(before, holders=mark_sealing_keys_destroyed(before.holders, module, version))
 
 
-_CHANGE_FUNCTIONS: Final[
+_HANDLERS_BY_CHANGE_TYPE: Final[
     Mapping[type[change_request.DomainChange], Callable[[DomainState, Any, bytes], DomainState]]
 ] = {
     change_request.AddMember: _add_member,
@@ -352,10 +358,10 @@ _CHANGE_FUNCTIONS: Final[
     change_request.RecoverDomain: _recover_domain,
     change_request.ReinstateDomainKey: _reinstate_domain_key,
     change_request.RenewSealingKey: _rotate_sealing_key_of_member,
-    change_request.MarkSealingKeysDestroyed: _record_sealing_key_destruction,
-    change_request.ChangeParameters: _replace_domain_settings,
+    change_request.MarkSealingKeysDestroyed: _mark_sealing_keys_destroyed,
+    change_request.ReplaceDomainSettings: _replace_domain_settings,
     change_request.AddHost: _add_host,
-    change_request.ReplaceDomainAttributes: _change_placement,
+    change_request.ReplaceDomainAttributes: _replace_domain_attributes,
     change_request.RemoveHost: _remove_host,
 }
 """Each function takes the state, the change, and the hash of the current token. AddDomainKey also needs commitments."""

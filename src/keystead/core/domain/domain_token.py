@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import AddHost, AddMember, ApprovedRequest, DomainChange
-from keystead.core.domain.state import DomainState, Member, MemberRole, omit_attributes_if_empty
+from keystead.core.domain.state import DomainState, Member, MemberRole, omit_empty_field_from_state
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
@@ -60,12 +60,12 @@ class DomainToken(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-def _trim_body_fields(body: list[Any]) -> None:
-    omit_attributes_if_empty(body[TokenBody.__struct_fields__.index("state")])
+def _omit_empty_optional_fields(body: list[Any]) -> None:
+    omit_empty_field_from_state(body[TokenBody.__struct_fields__.index("state")])
 
 
 BODY_CODEC: Final[DocumentCodec[TokenBody]] = DocumentCodec(
-    TokenBody, "keystead domain token body", 1, _trim_body_fields
+    TokenBody, "keystead domain token body", 1, _omit_empty_optional_fields
 )
 CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead domain token", 1)
 
@@ -107,7 +107,7 @@ def build_sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) ->
     return join_length_prefixed(domain, version.to_bytes(8, "big"), key_id)
 
 
-def build_kdf_context_for_key_commitment(domain: DomainId, key_id: DomainKeyId) -> bytes:
+def build_key_commitment_context(domain: DomainId, key_id: DomainKeyId) -> bytes:
     """Return the KDF context for deriving a domain key's commitment, a public value that identifies the key."""
     return join_length_prefixed(domain, key_id)
 

@@ -15,7 +15,7 @@ from keystead.core.encoding import DocumentCodec
 from keystead.primitives.digest import format_fingerprint, sha256
 
 _HOST_CODEC: Final[DocumentCodec[change_request.AddHost]] = DocumentCodec(
-    change_request.AddHost, "keystead host", 1, change_request.omit_other_members_if_empty
+    change_request.AddHost, "keystead host", 1, change_request.omit_empty_field_from_add_host
 )
 
 
@@ -43,7 +43,7 @@ def compute_operator_fingerprint(operator: Operator) -> str:
     return format_fingerprint(sha256(operator.key))
 
 
-def list_fingerprint_checks(
+def list_fingerprints_to_compare(
     change: change_request.DomainChange, before: DomainState | None = None
 ) -> Iterator[FingerprintCheck]:
     """Yield the fingerprint of each module, host or operator that a change adds, for approvers to compare.

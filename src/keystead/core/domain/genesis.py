@@ -23,7 +23,7 @@ from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.primitives.signatures import IdentityKey, verify
 
 SSHSIG_NAMESPACE: Final = "keystead.genesis.v1"
-DEFAULT_PARAMETERS: Final = DomainSettings()
+DEFAULT_DOMAIN_SETTINGS: Final = DomainSettings()
 
 
 class GenesisDocumentBody(msgspec.Struct, frozen=True, array_like=True):
@@ -66,7 +66,7 @@ def encode_body(
     members: Iterable[Member],
     operators: Iterable[Operator],
     rules: QuorumRules,
-    parameters: DomainSettings = DEFAULT_PARAMETERS,
+    parameters: DomainSettings = DEFAULT_DOMAIN_SETTINGS,
 ) -> bytes:
     """Encode the content of a domain's founding document (genesis) for signing.
 
@@ -100,12 +100,12 @@ def build_initial_state(genesis_body: bytes) -> DomainState:
     )
 
 
-def sign_as_operator(genesis_body: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
+def sign_genesis_document_as_operator(genesis_body: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
     """Sign the body of a domain's founding document (genesis) with an operator's key."""
     return OperatorSignature(operator, key.sign(SSHSIG_NAMESPACE, genesis_body))
 
 
-def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) -> MemberSignature:
+def sign_genesis_document_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) -> MemberSignature:
     """Sign the body of a domain's founding document (genesis) with a module's identity key."""
     return MemberSignature(member, identity.sign(DomainSeparationLabel.GENESIS, genesis_body))
 
@@ -122,7 +122,7 @@ def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSi
     return state
 
 
-def verify_genesis(encoded: bytes) -> DomainState:
+def verify_genesis_document(encoded: bytes) -> DomainState:
     """Verify the document that creates a domain, and return the domain's initial state.
 
     Every module and operator that the document lists must have signed it. Raises FormatError, SignatureError,

@@ -22,7 +22,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, IdentityPublicKey, verify
 
 
-class KeyDestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
+class SealingKeyDestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it destroyed the sealing keys that it had before a version of the domain.
 
     The statement contains the module's public keys, because the domain does not store those of removed members. The
@@ -36,12 +36,12 @@ class KeyDestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-KEY_DESTRUCTION_ATTESTATION_CODEC: Final[DocumentCodec[KeyDestructionAttestation]] = DocumentCodec(
-    KeyDestructionAttestation, "keystead destruction attestation", 1
+KEY_DESTRUCTION_ATTESTATION_CODEC: Final[DocumentCodec[SealingKeyDestructionAttestation]] = DocumentCodec(
+    SealingKeyDestructionAttestation, "keystead destruction attestation", 1
 )
 
 
-def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> KeyDestructionAttestation:
+def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> SealingKeyDestructionAttestation:
     """Sign a module's attestation that it has destroyed its old private keys for receiving domain keys.
 
     The attestation covers every key that was replaced in domain version ``version`` or earlier. The module must already
@@ -51,7 +51,7 @@ def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) 
     signature = key.sign(
         DomainSeparationLabel.DESTRUCTION, _encode_attestation_for_signing(domain, version, derive_module_id(public))
     )
-    return KeyDestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
+    return SealingKeyDestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
 
 
 def verify_destruction_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
@@ -106,7 +106,7 @@ def build_record_for_new_sealing_key(member: Member, version: int) -> SealingKey
     return SealingKeyRecord(member.id, sha256(member.sealing), member.slot, version)
 
 
-def add_sealing_key_records(
+def add_sealing_keys_to_history(
     holders: tuple[SealingKeyRecord, ...], members: Iterable[Member], version: int
 ) -> tuple[SealingKeyRecord, ...]:
     """Add the members' public encryption keys (sealing keys) to the list of all that the domain has used.
@@ -134,10 +134,12 @@ def record_sealing_key_replacement(
     """
     event = KeyStatusEvent.REPLACED if member.role is MemberRole.ACTIVE else KeyStatusEvent.REPLACED_OFFLINE
     ended = tuple(
-        _mark_key_no_longer_used(holder, version, event) if _is_current_key(holder, member.id) else holder
+        _mark_sealing_key_as_out_of_use(holder, version, event)
+        if _is_current_sealing_key(holder, member.id)
+        else holder
         for holder in holders
     )
-    return add_sealing_key_records(ended, (member,), version)
+    return add_sealing_keys_to_history(ended, (member,), version)
 
 
 def record_member_departure(
@@ -149,11 +151,11 @@ def record_member_departure(
     the module installed that version and destroyed the old key.
     """
     return tuple(
-        _update_key_of_removed_member(holder, version) if holder.module == module else holder for holder in holders
+        _update_record_after_departure(holder, version) if holder.module == module else holder for holder in holders
     )
 
 
-def get_domain_version_when_joined(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
+def get_version_that_added_member(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
     """Return the number of the domain version that added this module, or that last added it if it rejoined."""
     since = None
     for holder in reversed(holders):
@@ -180,17 +182,17 @@ def mark_sealing_keys_destroyed(
     return settled
 
 
-def _is_current_key(holder: SealingKeyRecord, module: ModuleId) -> bool:
+def _is_current_sealing_key(holder: SealingKeyRecord, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _mark_key_no_longer_used(holder: SealingKeyRecord, version: int, event: KeyStatusEvent) -> SealingKeyRecord:
+def _mark_sealing_key_as_out_of_use(holder: SealingKeyRecord, version: int, event: KeyStatusEvent) -> SealingKeyRecord:
     return msgspec.structs.replace(holder, until=version, fate=KEY_STATUS_TRANSITIONS[holder.fate, event])
 
 
-def _update_key_of_removed_member(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
+def _update_record_after_departure(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
     if holder.until == 0:
-        return _mark_key_no_longer_used(holder, version, KeyStatusEvent.MEMBER_LEFT)
+        return _mark_sealing_key_as_out_of_use(holder, version, KeyStatusEvent.MEMBER_LEFT)
     if holder.fate is SealingKeyStatus.RENEWED and holder.until == version - 1:
         return msgspec.structs.replace(holder, fate=KEY_STATUS_TRANSITIONS[holder.fate, KeyStatusEvent.MEMBER_LEFT])
     return holder

@@ -47,7 +47,7 @@ def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) ->
             links = [operator.id for operator in change.operators if Permission.LINK in operator.permissions]
             joined_with |= {part.id: link for link in links for part in parts}
     founding_parts = frozenset(part.id for part in _list_modules_and_services(genesis))
-    return HostHistory(founding_parts, frozenset(genesis.get_operators_with(Permission.LINK)), joined_with)
+    return HostHistory(founding_parts, frozenset(genesis.get_operators_with_permission(Permission.LINK)), joined_with)
 
 
 def group_services_by_host(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
@@ -56,8 +56,8 @@ def group_services_by_host(state: DomainState, history: HostHistory) -> dict[str
     A host is identified by its link service, which connects it to the other hosts. Hosts that have only a link service
     are omitted.
     """
-    links = list(state.get_operators_with(Permission.LINK).values())
-    founding_link = _find_link_service_of_original_host(links, history)
+    links = list(state.get_operators_with_permission(Permission.LINK).values())
+    founding_link = _find_link_service_of_first_host(links, history)
     hosts: dict[str, list[HostPart]] = {}
     for part in _list_modules_and_services(state):
         arrived_with = founding_link if part.id in history.founding_parts else history.joined_with.get(part.id)
@@ -81,7 +81,7 @@ def _list_modules_and_services(state: DomainState) -> list[HostPart]:
     return [*modules, *(operator for operator in state.operators if _SERVICE_PERMISSIONS & set(operator.permissions))]
 
 
-def _find_link_service_of_original_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
+def _find_link_service_of_first_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
     """Return the ID of the link service, which connects hosts, on the host where the domain was created.
 
     If that host was set up without a host name, its link service is not in the genesis document. In that case, look for

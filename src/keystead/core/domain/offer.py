@@ -60,7 +60,7 @@ def sign_proposed_sealing_key(
     )
 
 
-def update_member_with_proposed_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
+def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
     """Verify a module's proposal of a new public key for receiving domain keys, and return its updated entry.
 
     The proposal also states where the module stores its root secret, and the entry is updated with that too.

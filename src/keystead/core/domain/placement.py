@@ -53,13 +53,13 @@ class DomainAttributes(msgspec.Struct, frozen=True, array_like=True, dict=True):
         _check_sorted_and_unique([party.id for party in self.parties])
 
     @cached_property
-    def attributes_by_id(self) -> Mapping[bytes, Attributes]:
+    def by_module_or_operator_id(self) -> Mapping[bytes, Attributes]:
         """The attributes of each module and operator, by its id."""
         return {party.id: party.attributes for party in self.parties}
 
     def find_missing_attributes(self, party: bytes, required: Attributes) -> Attributes:
         """Return the required attributes that a module or operator does not have."""
-        return tuple(sorted(set(required).difference(self.attributes_by_id.get(party, ()))))
+        return tuple(sorted(set(required).difference(self.by_module_or_operator_id.get(party, ()))))
 
 
 def _check_sorted_and_unique(listed: Sequence[T]) -> None:

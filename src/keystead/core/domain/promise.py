@@ -32,7 +32,7 @@ class PromiseToInstallDomainToken(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-PROMISE_TO_INSTALL_CODEC: Final[DocumentCodec[PromiseToInstallDomainToken]] = DocumentCodec(
+PROMISE_CODEC: Final[DocumentCodec[PromiseToInstallDomainToken]] = DocumentCodec(
     PromiseToInstallDomainToken, "keystead promise", 1
 )
 
@@ -61,10 +61,10 @@ def get_members_needed_to_install_token(
     remaining = successor.state.active_member_ids & predecessor.members_by_id.keys()
     if 2 * len(remaining) > len(predecessor.active_member_ids):
         return remaining
-    return (predecessor.active_member_ids | remaining) - _get_lost_members(predecessor, successor)
+    return (predecessor.active_member_ids | remaining) - _get_members_declared_lost(predecessor, successor)
 
 
-def _get_lost_members(predecessor: DomainState, successor: VerifiedDomainToken) -> frozenset[ModuleId]:
+def _get_members_declared_lost(predecessor: DomainState, successor: VerifiedDomainToken) -> frozenset[ModuleId]:
     change = successor.request.change
     if isinstance(change, RecoverDomain) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
         return frozenset(predecessor.members_by_id.keys() - successor.state.members_by_id.keys())
@@ -89,7 +89,7 @@ def verify_promise_to_install_domain_token(
 
     Raises FormatError, SignatureError, and PromiseMissing if the promise is for a different token or not from a member.
     """
-    promise = PROMISE_TO_INSTALL_CODEC.decode(encoded)
+    promise = PROMISE_CODEC.decode(encoded)
     member = predecessor.find_member(ModuleId(promise.member))
     expected = (predecessor.domain, predecessor_hash, successor_hash)
     # Stops the coordinator (T5) from counting a promise that was given for a competing token, or by an outsider.

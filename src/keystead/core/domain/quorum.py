@@ -18,7 +18,7 @@ from keystead.errors import QuorumNotMet, UnsatisfiableRule
 from keystead.identifiers import OperatorId
 
 Count = Annotated[int, Meta(ge=1, le=64)]
-_MAX_QUORUMS: Final = 20_000
+_MAX_SIGNER_COMBINATIONS_PER_RULE: Final = 20_000
 """Maximum number of minimal quorums to enumerate. A more complex rule is rejected."""
 
 
@@ -69,7 +69,7 @@ class RuleThreshold(msgspec.Struct, frozen=True, array_like=True, tag=2):
 Rule = OperatorThreshold | RuleThreshold
 
 
-class KeyRotationQuorumRule(msgspec.Struct, frozen=True, array_like=True):
+class RuleForRequestKind(msgspec.Struct, frozen=True, array_like=True):
     """The quorum rule for one kind of request that a domain key rotation makes."""
 
     kind: RequestKind
@@ -80,7 +80,7 @@ class QuorumRules(msgspec.Struct, frozen=True, array_like=True):
     """The quorum rules of a domain."""
 
     constitutional: Rule
-    routine: tuple[KeyRotationQuorumRule, ...] = ()
+    routine: tuple[RuleForRequestKind, ...] = ()
     """Sorted by kind, without duplicates. The ``constitutional`` rule applies to kinds that are not listed."""
 
     def get_rule(self, kind: RequestKind) -> Rule:
@@ -195,9 +195,10 @@ def _list_minimal_quorums(rule: Rule) -> list[frozenset[bytes]]:
     sets: list[frozenset[bytes]] = []
     for quorum in _iter_minimal_quorums(rule):
         sets.append(quorum)
-        if len(sets) > _MAX_QUORUMS:
+        if len(sets) > _MAX_SIGNER_COMBINATIONS_PER_RULE:
             raise UnsatisfiableRule(
-                f"the quorum rule is too complex: more than {_MAX_QUORUMS} combinations of signers satisfy it"
+                "the quorum rule is too complex: "
+                f"more than {_MAX_SIGNER_COMBINATIONS_PER_RULE} combinations of signers satisfy it"
             )
     return sets
 

@@ -15,7 +15,7 @@ from keystead.core.domain.placement import ModuleOrOperatorAttributes
 from keystead.core.domain.state import DomainState, Member, MemberRole
 
 
-def plan_next_recovery_step(
+def plan_next_disaster_recovery_step(
     state: DomainState, recovery_member: Member, new: Sequence[Member]
 ) -> RecoverDomain | ReplaceDomainAttributes:
     """Return the next change to make to the domain during disaster recovery.
@@ -30,6 +30,6 @@ def plan_next_recovery_step(
         return RecoverDomain((active,))
     parties = {party.id: party for party in placement.parties}
     for module in lacking:
-        attributes = {*placement.required_of_modules, *placement.attributes_by_id.get(module.id, ())}
+        attributes = {*placement.required_of_modules, *placement.by_module_or_operator_id.get(module.id, ())}
         parties[module.id] = ModuleOrOperatorAttributes(module.id, tuple(sorted(attributes)))
     return ReplaceDomainAttributes(replace(placement, parties=tuple([parties[party] for party in sorted(parties)])))

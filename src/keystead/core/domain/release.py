@@ -63,12 +63,12 @@ class ProofOfAbandonedDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """The modules' signed statements, in response to this request, that they will not install the token."""
 
 
-CODEC: Final[DocumentCodec[ConsentToAbandonDomainToken]] = DocumentCodec(
+CONSENT_TO_ABANDON_CODEC: Final[DocumentCodec[ConsentToAbandonDomainToken]] = DocumentCodec(
     ConsentToAbandonDomainToken, "keystead release", 1
 )
 
 
-def verify_abandonment_request(
+def verify_request_to_abandon_token(
     state: DomainState, state_hash: bytes, encoded: bytes, now: int | None
 ) -> DecisionToAbandonDomainToken:
     """Verify a quorum's request to abandon (cancel) a domain token that is not installed yet.
@@ -97,7 +97,7 @@ def sign_consent_to_abandon_domain_token(
     """
     unsigned = ConsentToAbandonDomainToken(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(
-        unsigned, signature=key.sign(DomainSeparationLabel.RELEASE, _build_signed_content(unsigned))
+        unsigned, signature=key.sign(DomainSeparationLabel.RELEASE, _encode_consent_for_signing(unsigned))
     )
 
 
@@ -109,23 +109,23 @@ def verify_consent_to_abandon_domain_token(
     Returns whether the module had earlier promised to install that token. Raises FormatError, SignatureError,
     StateMismatch.
     """
-    release = CODEC.decode(encoded)
+    release = CONSENT_TO_ABANDON_CODEC.decode(encoded)
     # Stops a release from being reused for another token, or for a request with a different list of lost members.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
         raise StateMismatch("the release is for another successor or another request")
-    verify(releaser.identity, DomainSeparationLabel.RELEASE, _build_signed_content(release), release.signature)
+    verify(releaser.identity, DomainSeparationLabel.RELEASE, _encode_consent_for_signing(release), release.signature)
     return release.had_promised
 
 
-def read_id_of_consenting_module(encoded: bytes) -> ModuleId:
+def read_signer_id_from_consent(encoded: bytes) -> ModuleId:
     """Return the id of the module that an encoded ConsentToAbandonDomainToken names as its signer.
 
     The signature is not verified. Raises FormatError.
     """
-    return ModuleId(CODEC.decode(encoded).module)
+    return ModuleId(CONSENT_TO_ABANDON_CODEC.decode(encoded).module)
 
 
-def get_members_before_or_after_change(
+def get_union_of_old_and_new_members(
     predecessor: DomainState, successor: VerifiedDomainToken
 ) -> dict[ModuleId, Member]:
     """Return the modules that could install the next domain token: the members before and after the change."""
@@ -174,7 +174,7 @@ def verify_domain_token_was_abandoned(
     ``verify_consent_to_abandon_domain_token`` propagate.
     """
     successor = verify_next_domain_token(state, state_hash, abandonment_proof.token, None)
-    abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
+    abandonment = verify_request_to_abandon_token(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
         raise StateMismatch(
             "the request to abandon a domain token names a different token than the one supplied with it"
@@ -196,10 +196,10 @@ def _verify_consents_to_abandon_token(
     abandonment: DecisionToAbandonDomainToken,
     releases: Iterable[bytes],
 ) -> dict[ModuleId, bool]:
-    installers = get_members_before_or_after_change(state, successor)
+    installers = get_union_of_old_and_new_members(state, successor)
     had_promised = {}
     for encoded in releases:
-        releaser = installers.get(read_id_of_consenting_module(encoded))
+        releaser = installers.get(read_signer_id_from_consent(encoded))
         if releaser is None:
             raise StateMismatch(
                 "cannot abandon the domain token: a consent to abandon it is signed by an unknown module"
@@ -210,7 +210,7 @@ def _verify_consents_to_abandon_token(
     return had_promised
 
 
-def _build_signed_content(release: ConsentToAbandonDomainToken) -> bytes:
+def _encode_consent_for_signing(release: ConsentToAbandonDomainToken) -> bytes:
     abandonment = release.abandonment
     lost = join_length_prefixed(*abandonment.lost)
     return join_length_prefixed(
@@ -250,7 +250,7 @@ def confirm_domain_token_is_installed(
     )
 
 
-def verify_install_confirmation(state: DomainState, token: bytes, encoded: bytes) -> Member:
+def verify_member_installed_token(state: DomainState, token: bytes, encoded: bytes) -> Member:
     """Verify a member's signed confirmation that it installed this domain token, and return the member.
 
     The token can then no longer be abandoned, unless a quorum declares that member lost. Raises NotAMember,
@@ -269,7 +269,7 @@ def verify_install_confirmation(state: DomainState, token: bytes, encoded: bytes
     return member
 
 
-def require_proof_of_installed_domain_token(
+def verify_any_member_installed_token(
     predecessor: DomainState, successor: VerifiedDomainToken, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
     """Verify a module's signed confirmation that it has installed the domain token ``successor``.
@@ -284,7 +284,7 @@ def require_proof_of_installed_domain_token(
     Also raises FormatError and SignatureError.
     """
     statement = INSTALL_CONFIRMATION_CODEC.decode(encoded)
-    member = get_members_before_or_after_change(predecessor, successor).get(ModuleId(statement.member))
+    member = get_union_of_old_and_new_members(predecessor, successor).get(ModuleId(statement.member))
     expected = (predecessor.domain, successor.hash)
     # A member that was declared lost must not be able to revive a token that the others have replaced.
     if member is None or member.id in lost or (statement.domain, statement.token) != expected:

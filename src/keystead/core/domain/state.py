@@ -174,7 +174,7 @@ class DomainKeyEntry(msgspec.Struct, frozen=True, array_like=True):
     status: DomainKeyStatus = DomainKeyStatus.ACTIVE
 
 
-class DroppedKey(msgspec.Struct, frozen=True, array_like=True):
+class DroppedDomainKey(msgspec.Struct, frozen=True, array_like=True):
     """A domain key that was deleted. Tokens from ``dropped_version`` on do not contain it."""
 
     id: Bytes16
@@ -231,7 +231,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     removed_operators: tuple[Bytes16, ...] = ()
     """Ids of removed operators, sorted. They can never be added again."""
     parameters: DomainSettings = DomainSettings()
-    dropped: tuple[DroppedKey, ...] = ()
+    dropped: tuple[DroppedDomainKey, ...] = ()
     """In the order in which they were dropped."""
     holders: tuple[SealingKeyRecord, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
@@ -273,7 +273,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the operator with this id, or None."""
         return self.operators_by_id.get(operator)
 
-    def require_permission_for_domain_changes(self, operator: OperatorId, who: str) -> Operator:
+    def check_operator_may_change_domain(self, operator: OperatorId, who: str) -> Operator:
         """Return the operator if it may approve or deliver domain changes; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.
@@ -313,12 +313,12 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
             if holder.since < dropped and (holder.until == 0 or holder.until > since)
         )
 
-    def get_operators_with(self, permission: Permission) -> Mapping[OperatorId, Operator]:
+    def get_operators_with_permission(self, permission: Permission) -> Mapping[OperatorId, Operator]:
         """Return the operators with a permission, by id."""
         return {operator.id: operator for operator in self.operators if permission in operator.permissions}
 
 
-def omit_attributes_if_empty(fields: list[Any]) -> None:
+def omit_empty_field_from_state(fields: list[Any]) -> None:
     """Remove the ``placement`` field (the domain's attributes) from an encoded state when the field is empty.
 
     Keystead 0.1 has no such field.

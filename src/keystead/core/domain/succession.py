@@ -41,7 +41,7 @@ class VerifiedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     request: change_request.ChangeRequest
 
 
-def apply_request(
+def apply_change_request(
     predecessor: DomainState, request: change_request.ChangeRequest, commitments: Mapping[bytes, bytes]
 ) -> DomainState:
     """Return the state of the domain after a change request is applied.
@@ -52,11 +52,11 @@ def apply_request(
     """
     proposed = apply_change(predecessor, request, commitments)
     # Stops a change from leaving the domain with rules that no set of operators can satisfy.
-    check_rules(proposed.rules, frozenset(proposed.get_operators_with(Permission.GOVERN)))
+    check_rules(proposed.rules, frozenset(proposed.get_operators_with_permission(Permission.GOVERN)))
     return proposed
 
 
-def verify_request(
+def verify_change_request(
     predecessor: DomainState, predecessor_hash: bytes, approved: change_request.ApprovedRequest, now: int | None
 ) -> change_request.ChangeRequest:
     """Verify that a change request applies to this domain state and is signed by a quorum; return the request.
@@ -90,7 +90,9 @@ def verify_approved_change(
     Use this for requests that do not create a new version of the domain, such as discarding damaged keys. Raises
     StateMismatch for a change of another type. Errors from ``verify_change_request`` propagate.
     """
-    request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_REQUEST_CODEC.decode(encoded), now)
+    request = verify_change_request(
+        predecessor, predecessor_hash, change_request.APPROVED_REQUEST_CODEC.decode(encoded), now
+    )
     if not isinstance(request.change, kind):
         raise errors.StateMismatch(
             f"the approved change request has the wrong kind for this operation: {request.kind.name.lower()}"
@@ -158,7 +160,7 @@ def verify_next_domain_token(
         domain_token.build_signed_content(token.body, token.mac),
         token.signature,
     )
-    request = verify_request(predecessor, predecessor_hash, body.approved, now)
+    request = verify_change_request(predecessor, predecessor_hash, body.approved, now)
     _check_token_matches_request(predecessor, request, body)
     require_quorum_under_new_rules(proposed, request, body.approved)
     return VerifiedDomainToken(
@@ -171,7 +173,7 @@ def require_quorum_under_new_rules(
 ) -> None:
     """Check that a change of rules or operators also has a quorum under the new rules; raises QuorumNotMet."""
     signers = {OperatorId(signature.operator) for signature in approved.signatures}
-    remaining_signers = signers & set(proposed.get_operators_with(Permission.GOVERN))
+    remaining_signers = signers & set(proposed.get_operators_with_permission(Permission.GOVERN))
     if isinstance(
         request.change, change_request.ReplaceQuorumRules | change_request.AddOperator | change_request.RemoveOperator
     ):
@@ -184,7 +186,7 @@ def _check_token_matches_request(
 ) -> None:
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
     # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
-    if apply_request(predecessor, request, commitments) != body.state:
+    if apply_change_request(predecessor, request, commitments) != body.state:
         raise errors.StateMismatch("the domain token does not match the change that the operators approved")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
         raise errors.StateMismatch("the encrypted keys in the domain token do not match the domain's list of keys")

@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import DomainToken, KeyWrappedForMember, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedDomainToken, apply_request
+from keystead.core.domain.succession import VerifiedDomainToken, apply_change_request
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import WrongPredecessor
 
@@ -36,7 +36,7 @@ class TokenDelta(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[TokenDelta]] = DocumentCodec(TokenDelta, _DELTA_TYPE_NAME, 1)
+TOKEN_DELTA_CODEC: Final[DocumentCodec[TokenDelta]] = DocumentCodec(TokenDelta, _DELTA_TYPE_NAME, 1)
 
 
 def encode_token_delta(successor: VerifiedDomainToken) -> bytes:
@@ -45,7 +45,7 @@ def encode_token_delta(successor: VerifiedDomainToken) -> bytes:
     added = next(
         (entry.commitment for entry in body.state.domain_keys if entry.added_version == body.state.version), b""
     )
-    return CODEC.encode(
+    return TOKEN_DELTA_CODEC.encode(
         TokenDelta(
             body.predecessor,
             body.approved,
@@ -67,11 +67,11 @@ def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
     """
     if not sent.startswith(_TOKEN_DELTA_CBOR_PREFIX):
         return sent
-    difference = CODEC.decode(sent)
+    difference = TOKEN_DELTA_CODEC.decode(sent)
     if difference.predecessor != state_hash:
         raise WrongPredecessor("the difference is not based on the installed token")
     request = change_request.CODEC.decode(difference.approved.request)
-    proposed = apply_request(state, request, {derive_domain_key_id(request): difference.commitment})
+    proposed = apply_change_request(state, request, {derive_domain_key_id(request): difference.commitment})
     body = TokenBody(
         difference.predecessor,
         difference.approved,

@@ -68,7 +68,7 @@ class KeysToRewrapReader(Protocol):
         """Count the keys that depend on a domain key. Takes time proportional to the result."""
 
 
-class RewrapWriter(Protocol):
+class RewrappedKeyWriter(Protocol):
     """Writes rewrapped key records to the repository."""
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:

@@ -18,7 +18,7 @@ MAX_CERTIFICATES_PER_USER: Final = 16
 MAX_CERTIFICATE_BYTES: Final = 8_192
 
 
-def require_user(identity: Identity) -> None:
+def require_identity_is_iam_user(identity: Identity) -> None:
     """Raise ForbiddenError unless the identity is an IAM user. Root users and roles cannot be KMIP clients."""
     if identity.kind != "user":
         raise ForbiddenError(
@@ -29,7 +29,7 @@ def require_user(identity: Identity) -> None:
 def add_certificate(identities: Identities, name: str, certificate: ClientCertificate, now: int) -> Identities:
     """Register a certificate for a user, and drop the user's expired certificates."""
     user = find_identity(identities, name)
-    require_user(user)
+    require_identity_is_iam_user(user)
     if len(certificate.der) > MAX_CERTIFICATE_BYTES:
         raise ForbiddenError(
             f"the certificate has {len(certificate.der)} bytes", f"use one of at most {MAX_CERTIFICATE_BYTES} bytes"

@@ -17,7 +17,7 @@ from keystead.core.identities.session import format_iso_time
 from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
 
-CHANGE_FIELD_NAME: Final = "change"
+AUDIT_FIELD_FOR_CHANGES: Final = "change"
 """The field in an audit event's details that says what happened to a resource."""
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
@@ -87,7 +87,7 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {CHANGE_FIELD_NAME: "deleted"}
+            yield old.arn, {AUDIT_FIELD_FOR_CHANGES: "deleted"}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn
@@ -95,7 +95,7 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
 
 def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
     changed = "created" if before is None else _list_changed_fields(before, after)
-    details = {CHANGE_FIELD_NAME: changed} if changed else {}
+    details = {AUDIT_FIELD_FOR_CHANGES: changed} if changed else {}
     old_collections = _get_multivalued_fields(before)
     for name, items in _get_multivalued_fields(after).items():
         item_changes = ", ".join(_describe_item_changes(old_collections.get(name, {}), items))

@@ -28,7 +28,7 @@ def index_entries(stored: IdentityStore) -> dict[str, Entry]:
     }
 
 
-def split_entry(entry: Entry) -> Fields:
+def split_entry_into_fields(entry: Entry) -> Fields:
     """Split an identity, managed policy or issuer into fields, the units in which changes are tracked and merged."""
     plain_fields = asdict(entry)
     collections: dict[str, Mapping[str, object]] = {}
@@ -101,7 +101,7 @@ def _find_changed_fields(before: Mapping[str, Entry], after: Mapping[str, Entry]
     for entry_id, new in after.items():
         old = before.get(entry_id, new)
         if old is not new and old != new:
-            old_fields, new_fields = split_entry(old), split_entry(new)
+            old_fields, new_fields = split_entry_into_fields(old), split_entry_into_fields(new)
             for field in old_fields | new_fields:
                 if old_fields.get(field) != new_fields.get(field):
                     yield entry_id, *field

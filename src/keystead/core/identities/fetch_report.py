@@ -11,9 +11,9 @@ from keystead.core.metrics import Sample
 
 DOWNLOAD_FAILED_METRIC_NAME: Final = "issuer_fetch_failure"
 UNUSABLE_KEY_METRIC_NAME: Final = "issuer_key_skipped"
-CANNOT_DOWNLOAD_METRIC_NAME: Final = "issuer_without_fetcher"
+ISSUER_WITHOUT_FETCHER_METRIC_NAME: Final = "issuer_without_fetcher"
 """Reports an issuer whose keys this host cannot download, because it runs no fetcher."""
-DOWNLOADS_DISABLED_METRIC_SAMPLE: Final = Sample("no_fetcher", (), 1.0)
+KEY_DOWNLOADS_DISABLED_REPORT: Final = Sample("no_fetcher", (), 1.0)
 _MAX_METRIC_LABEL_CHARACTERS: Final = 600
 _MAX_SKIPPED_KEYS_LISTED: Final = 10
 
@@ -31,19 +31,19 @@ def build_metrics_for_unusable_keys(url: str, descriptions: Sequence[str]) -> li
     return [build_issuer_status_metric(UNUSABLE_KEY_METRIC_NAME, url, text) for text in texts]
 
 
-def list_failures(samples: Iterable[Sample]) -> dict[str, str]:
+def list_issuer_key_download_failures(samples: Iterable[Sample]) -> dict[str, str]:
     """Return why keys cannot be fetched, by issuer URL."""
     failures = {}
     for sample in samples:
         match sample.labels:
             case (url, cause) if sample.metric == DOWNLOAD_FAILED_METRIC_NAME:
                 failures[url] = cause
-            case (url,) if sample.metric == CANNOT_DOWNLOAD_METRIC_NAME:
+            case (url,) if sample.metric == ISSUER_WITHOUT_FETCHER_METRIC_NAME:
                 failures[url] = explain_how_to_supply_issuer_keys(url)
     return failures
 
 
-def list_skipped_keys(samples: Iterable[Sample], url: str) -> list[str]:
+def list_unusable_issuer_keys(samples: Iterable[Sample], url: str) -> list[str]:
     """Return the unusable keys in an issuer's fetched key set, each with the reason."""
     return [
         sample.labels[-1]

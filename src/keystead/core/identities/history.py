@@ -12,7 +12,7 @@ import msgspec
 from keystead.core.encoding import Milliseconds, OperatorIdField
 from keystead.identifiers import OperatorId
 
-HISTORY_FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL_FOR_HISTORY: Final = 4
 """Format level from which the identity store has a history."""
 MAX_HISTORY_ITEMS: Final = 1_000
 """Maximum number of versions plus changed fields in a history."""
@@ -64,15 +64,15 @@ def join_histories(first: History, second: History) -> History:
     return _compact([version for version in listed if version.time > compacted.get(version.writer, -1)], compacted)
 
 
-def contains_all_versions(history: History, other: History) -> bool:
+def is_superset_of_history(history: History, other: History) -> bool:
     """Whether every change recorded in ``other`` is also recorded in ``history``."""
-    return not _find_missing_versions(other, history) and not _target_lacks_pruned_version(other, history)
+    return not _find_missing_versions(other, history) and not _is_pruned_change_missing(other, history)
 
 
 def find_fields_changed_since_fork(history: History, other: History) -> ChangedFields:
     """Return the fields changed by versions that are in ``history`` but not in ``other``."""
     paths = frozenset([path for version in _find_missing_versions(history, other) for path in version.changed])
-    return ChangedFields(paths, _target_lacks_pruned_version(history, other))
+    return ChangedFields(paths, _is_pruned_change_missing(history, other))
 
 
 def _find_missing_versions(source: History, target: History) -> list[Version]:
@@ -84,7 +84,7 @@ def _find_missing_versions(source: History, target: History) -> list[Version]:
     ]
 
 
-def _target_lacks_pruned_version(source: History, target: History) -> bool:
+def _is_pruned_change_missing(source: History, target: History) -> bool:
     """Whether the history ``target`` lacks a change that has already been pruned from the history ``source``."""
     listed, compacted = {(version.writer, version.time) for version in target.versions}, dict(target.compacted)
     return any((writer, time) not in listed and time > compacted.get(writer, -1) for writer, time in source.compacted)

@@ -34,7 +34,7 @@ _CLAIM_NAME_PATTERN: Final = re.compile(r"[!-~]{1,128}")
 _SIGNATURE_KEY_USES: Final = ("sig", "jwt-svid")
 """Values of a key's ``use``. The second is SPIFFE's."""
 _MAX_MEMBERSHIP_CLAIMS: Final = 10
-_CLAIMS_NOT_PROVING_ORGANIZATION: Final = frozenset(
+_FORBIDDEN_MEMBERSHIP_CLAIMS: Final = frozenset(
     (
         *("aud", "azp", "client_id", "email_verified", "iss", "typ", "ver"),  # strangers' tokens have the same values
         *("nonce", "scope", "scp"),  # the client chooses them
@@ -53,7 +53,7 @@ _TENANT_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     }
 )
 """For public issuers that serve many organizations, the claims that identify one organization."""
-ISSUER_FIELD_COUNT_BEFORE_LEVEL_4: Final = 6
+LEGACY_ISSUER_FIELD_COUNT: Final = 6
 """Number of fields that an issuer has before format level 4."""
 DEFAULT_SUBJECT_CLAIM: Final = "sub"
 
@@ -112,7 +112,7 @@ def parse_strict_json(content: str | bytes) -> object:
     return value
 
 
-def _reject_duplicate_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_json_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
         raise ValueError("a JSON object has two members with the same name")
@@ -123,7 +123,9 @@ def _reject_nan_and_infinity(name: str) -> None:
     raise ValueError(name)
 
 
-_decoder: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicate_members, parse_constant=_reject_nan_and_infinity)
+_decoder: Final = json.JSONDecoder(
+    object_pairs_hook=_reject_duplicate_json_keys, parse_constant=_reject_nan_and_infinity
+)
 
 
 def parse_key_set(content: bytes, report_skipped: Callable[[str], object] = lambda _: None) -> tuple[IssuerKey, ...]:
@@ -223,7 +225,7 @@ def _check_membership_claim(claim: str, url: str) -> None:
             f"{url} also issues tokens to other organizations, which can put any value in the claim {claim}",
             f"use --membership-claim {tenant_claims[0]}, and add a condition on {claim} to your trust policies",
         )
-    if fold_case(claim) in _CLAIMS_NOT_PROVING_ORGANIZATION:
+    if fold_case(claim) in _FORBIDDEN_MEMBERSHIP_CLAIMS:
         raise UsageError(
             f"the claim {claim} does not prove that a token's subject belongs to your organization",
             "specify a claim that only the provider's administrators control, such as groups",

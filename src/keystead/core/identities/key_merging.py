@@ -38,7 +38,7 @@ def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     A key that was dropped from either list stays dropped, because dropping a key is how an operator revokes all
     sessions.
     """
-    shared = _collect_ids(first) & _collect_ids(second)
+    shared = _collect_generations_and_secrets(first) & _collect_generations_and_secrets(second)
     keys = _merge_key_lists(first, second)
     if _is_key_list_up_to_date(first, second) or _is_key_list_up_to_date(second, first):
         last_shared = min(first[0].generation, second[0].generation)
@@ -48,10 +48,10 @@ def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
 
 def _is_key_list_up_to_date(keys: SealingKeys, other: SealingKeys) -> bool:
     """Whether the list ``keys`` is at least as recent as the list ``other``, that is, contains its newest key."""
-    return (other[0].generation, other[0].secret) in _collect_ids(keys)
+    return (other[0].generation, other[0].secret) in _collect_generations_and_secrets(keys)
 
 
-def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
+def _collect_generations_and_secrets(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
     return {(key.generation, key.secret) for key in keys}
 
 

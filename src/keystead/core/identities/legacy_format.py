@@ -11,7 +11,7 @@ from keystead.errors import NeedsHigherLevel
 
 _LEGACY_FIELD_COUNT: Final = 7
 """Number of fields that an identity has in the legacy format."""
-_DEFAULTS_OF_NON_LEGACY_FIELDS: Final = astuple(Identity("", ""))[_LEGACY_FIELD_COUNT:]
+_DEFAULTS_OF_NEWER_IDENTITY_FIELDS: Final = astuple(Identity("", ""))[_LEGACY_FIELD_COUNT:]
 
 
 def encode_legacy_store(stored: IdentityStore) -> bytes:
@@ -31,7 +31,11 @@ def encode_legacy_store(stored: IdentityStore) -> bytes:
 def _is_legacy_compatible(identity: Identity) -> bool:
     newer_fields = astuple(replace(identity, created=0))[_LEGACY_FIELD_COUNT:]
     has_plain_keys = all(key.active and not key.public for key in identity.keys)
-    return newer_fields == _DEFAULTS_OF_NON_LEGACY_FIELDS and has_plain_keys and not identity.has_managed_boundary
+    return (
+        newer_fields == _DEFAULTS_OF_NEWER_IDENTITY_FIELDS
+        and has_plain_keys
+        and not identity.has_managed_permissions_boundary
+    )
 
 
 def _get_legacy_fields(identity: Identity) -> tuple[object, ...]:

@@ -67,8 +67,12 @@ def index_default_versions(policies: Iterable[ManagedPolicy]) -> dict[str, str]:
 
 def resolve_managed_policies(identity: Identity, texts: Mapping[str, str]) -> Identity:
     """Return the identity with documents in place of policy ARNs. Managed policies follow the inline ones."""
-    if not identity.managed and not identity.has_managed_boundary:
+    if not identity.managed and not identity.has_managed_permissions_boundary:
         return identity
-    boundary = texts.get(identity.boundary, _DENY_ALL_POLICY) if identity.has_managed_boundary else identity.boundary
+    boundary = (
+        texts.get(identity.boundary, _DENY_ALL_POLICY)
+        if identity.has_managed_permissions_boundary
+        else identity.boundary
+    )
     attached = [texts.get(arn, _DENY_ALL_POLICY) for arn in identity.managed]
     return replace(identity, policies=(*identity.policies, *attached), boundary=boundary, managed=())

@@ -11,12 +11,18 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import astuple, replace
 
-from keystead.core.identities.entry_fields import Entry, Fields, build_entry_from_fields, index_entries, split_entry
+from keystead.core.identities.entry_fields import (
+    Entry,
+    Fields,
+    build_entry_from_fields,
+    index_entries,
+    split_entry_into_fields,
+)
 from keystead.core.identities.history import (
     ChangedFields,
     History,
-    contains_all_versions,
     find_fields_changed_since_fork,
+    is_superset_of_history,
     join_histories,
 )
 from keystead.core.identities.issuers import Issuer
@@ -58,8 +64,8 @@ def choose_reconciliation(
     """Decide whether to keep this host's identity store, adopt the other one, or merge both."""
     if own.history is not None and other.history is not None:
         has_other, is_in_other = (
-            contains_all_versions(own.history, other.history),
-            contains_all_versions(other.history, own.history),
+            is_superset_of_history(own.history, other.history),
+            is_superset_of_history(other.history, own.history),
         )
     else:
         # If a copy has no history, only the version numbers can be compared. A history is never removed, so a copy with
@@ -76,7 +82,7 @@ def choose_reconciliation(
 def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
     """Merge two copies of the identity store that have diverged."""
     first, second = sorted((first, second), key=msgspec.msgpack.encode)  # so that all hosts break ties alike
-    merger = _EntryMerger(_MergeBranch.compare(first, second), _MergeBranch.compare(second, first))
+    merger = _EntryMerger(_DivergedStore.from_store(first, second), _DivergedStore.from_store(second, first))
     entries = merger.merge_entries()
     policies = merger.merge_policies_by_arn([entry for entry in entries if isinstance(entry, ManagedPolicy)])
     identities = merger.select_surviving_identities([entry for entry in entries if isinstance(entry, Identity)])
@@ -101,13 +107,13 @@ def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
     return MergeResult(stored, tuple(sorted(merger.conflicts)))
 
 
-class _MergeBranch(NamedTuple):
+class _DivergedStore(NamedTuple):
     entries: Mapping[str, Entry]
     changed: ChangedFields
     policy_texts: Mapping[str, str]
 
     @classmethod
-    def compare(cls, stored: IdentityStore, other: IdentityStore) -> "_MergeBranch":
+    def from_store(cls, stored: IdentityStore, other: IdentityStore) -> "_DivergedStore":
         changed = ChangedFields(is_unknown=True)
         if stored.history is not None and other.history is not None:
             changed = find_fields_changed_since_fork(stored.history, other.history)
@@ -120,7 +126,7 @@ class _MergeBranch(NamedTuple):
 class _EntryMerger:
     """Merges identities, managed policies and issuers, and collects the conflicts."""
 
-    def __init__(self, first: _MergeBranch, second: _MergeBranch) -> None:
+    def __init__(self, first: _DivergedStore, second: _DivergedStore) -> None:
         self._first = first
         self._second = second
         self.conflicts: set[str] = set()
@@ -135,7 +141,7 @@ class _EntryMerger:
             first, second = self._first.entries.get(entry_id), self._second.entries.get(entry_id)
             if first is not None and second is not None:
                 merged.append(first if first == second else self._merge_fields(entry_id, first, second))
-            elif (author := self._find_branch_that_changed(entry_id, "", "")) is not None:
+            elif (author := self._find_store_that_changed_field(entry_id, "", "")) is not None:
                 merged.append(author.entries.get(entry_id))
             else:
                 self.conflicts.add(_get_entry_name(entry))
@@ -182,7 +188,7 @@ class _EntryMerger:
             before = side.entries.get(identity.unique_id)
             for arn in before.managed if isinstance(before, Identity) else ():
                 is_attached = arn in identity.managed
-                is_settled = self._find_branch_that_changed(identity.unique_id, "managed", arn) is not None
+                is_settled = self._find_store_that_changed_field(identity.unique_id, "managed", arn) is not None
                 if (arn not in policies) if is_attached else not is_settled:
                     name = f"merged-{arn.rpartition('/')[2]}"[:_MAX_POLICY_NAME_CHARACTERS]
                     earlier = denials.get(name) or identity.inline_policies.get(name, "")
@@ -194,7 +200,7 @@ class _EntryMerger:
         managed = tuple([arn for arn in identity.managed if arn in policies])
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
-    def _find_branch_that_changed(self, entry_id: str, field: str, item: str) -> _MergeBranch | None:
+    def _find_store_that_changed_field(self, entry_id: str, field: str, item: str) -> _DivergedStore | None:
         """Return the copy of the identity store that changed a field; None unless exactly one is known to have."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
@@ -203,11 +209,11 @@ class _EntryMerger:
         return identity.unique_id in self._first.entries and identity.unique_id in self._second.entries
 
     def _merge_fields(self, entry_id: str, first: Entry, second: Entry) -> Entry | None:
-        first_fields, second_fields = split_entry(first), split_entry(second)
+        first_fields, second_fields = split_entry_into_fields(first), split_entry_into_fields(second)
         merged: Fields = {}
         for field in first_fields | second_fields:
             first_value, second_value = first_fields.get(field), second_fields.get(field)
-            author = self._find_branch_that_changed(entry_id, *field)
+            author = self._find_store_that_changed_field(entry_id, *field)
             if first_value == second_value or author is not None:
                 merged[field] = first_value if author is self._first else second_value
                 continue
@@ -215,7 +221,7 @@ class _EntryMerger:
             if isinstance(first, Issuer) and field[0] in _ISSUER_TRUST_FIELDS:
                 return None
             if isinstance(first, ManagedPolicy) and isinstance(second, ManagedPolicy) and field[0] == "versions":
-                merged[field] = split_entry(_intersect_managed_policies(first, second))[field]
+                merged[field] = split_entry_into_fields(_intersect_managed_policies(first, second))[field]
             else:
                 merged[field] = self._choose_restrictive_value(field, first_value, second_value)
         return build_entry_from_fields(first, {field: value for field, value in merged.items() if value is not None})

@@ -8,7 +8,7 @@ import msgspec
 DENY_ALL_POLICY: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 
 
-class _Document(msgspec.Struct, rename="pascal"):
+class _RawPolicyDocument(msgspec.Struct, rename="pascal"):
     statement: dict[str, msgspec.Raw] | list[dict[str, msgspec.Raw]]
     version: str = "2008-10-17"
 
@@ -46,7 +46,7 @@ def _split_statements(policies: Iterable[str]) -> tuple[set[tuple[str, bytes]], 
     allows: set[tuple[str, bytes]] = set()
     denies: set[tuple[str, bytes]] = set()
     for policy in filter(None, policies):
-        document = msgspec.json.decode(policy, type=_Document)
+        document = msgspec.json.decode(policy, type=_RawPolicyDocument)
         for statement in document.statement if isinstance(document.statement, list) else [document.statement]:
             text = msgspec.json.encode({name: statement[name] for name in sorted(statement) if name != "Sid"})
             is_allow = msgspec.json.decode(statement["Effect"]) == "Allow"

@@ -118,7 +118,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
         return dict(zip(names, self.policies, strict=True))
 
     @property
-    def has_managed_boundary(self) -> bool:
+    def has_managed_permissions_boundary(self) -> bool:
         """Whether the permissions boundary is a managed policy rather than an inline document."""
         return self.boundary.startswith("arn:")
 
@@ -167,7 +167,7 @@ def put_identity(identities: Identities, identity: Identity) -> Identities:
     for existing in identities:
         if existing.arn == identity.arn:
             updated = replace(identity, unique_id=existing.unique_id, keys=existing.keys, created=existing.created)
-            return _replace_by_arn(identities, replace(updated, certificates=existing.certificates))
+            return _replace_identity_with_same_arn(identities, replace(updated, certificates=existing.certificates))
         if existing.name == identity.name:
             raise ForbiddenError(
                 f"{existing.arn} already has this name", "choose another name: names must be unique across paths"
@@ -198,7 +198,7 @@ def add_access_key(
             f"access key {key.id} already exists", "run keystead signer to generate a new asymmetric access key"
         )
     added = LongTermKey(key.id, key.secret, created, public=public)
-    return _replace_by_arn(identities, replace(identity, keys=(*identity.keys, added)))
+    return _replace_identity_with_same_arn(identities, replace(identity, keys=(*identity.keys, added)))
 
 
 def remove_access_key(identities: Identities, key_id: str) -> Identities:
@@ -206,7 +206,7 @@ def remove_access_key(identities: Identities, key_id: str) -> Identities:
     for identity in identities:
         remaining = tuple(key for key in identity.keys if key.id != key_id)
         if len(remaining) < len(identity.keys):
-            return _replace_by_arn(identities, replace(identity, keys=remaining))
+            return _replace_identity_with_same_arn(identities, replace(identity, keys=remaining))
     raise NotFoundError(f"there is no access key {key_id}", "see keystead principal list")
 
 
@@ -295,7 +295,7 @@ def _check_default_kms_key(text: str) -> None:
         raise UsageError(f"{text!r} cannot be a default key", "give a key id, alias/NAME or the ARN of either")
 
 
-def _replace_by_arn(identities: Identities, identity: Identity) -> Identities:
+def _replace_identity_with_same_arn(identities: Identities, identity: Identity) -> Identities:
     return tuple(identity if entry.arn == identity.arn else entry for entry in identities)
 
 
@@ -306,17 +306,17 @@ class PrincipalNameIndex:
         """Index these identities."""
         everything = TupleDiff(0, (), identities)
         self._names = everything.apply_to_dict({}, _index_by_arn_and_unique_id)
-        self._prefixes = everything.apply_to_dict({}, _index_by_role_session_prefix)
+        self._prefixes = everything.apply_to_dict({}, _list_session_arn_and_id_prefixes)
         """Role sessions are not stored, so their ARNs and ids are matched by these prefixes, which identify the role.
         """
-        self._accounts = everything.apply_to_counters({}, _count_identity_in_account)
+        self._accounts = everything.apply_to_totals({}, _get_account_and_count)
 
     def apply_change(self, changed: TupleDiff[Identity]) -> "PrincipalNameIndex":
         """Return this index of principal names, updated for a change to the identities."""
         names = PrincipalNameIndex(())
         names._names = changed.apply_to_dict(self._names, _index_by_arn_and_unique_id)
-        names._prefixes = changed.apply_to_dict(self._prefixes, _index_by_role_session_prefix)
-        names._accounts = changed.apply_to_counters(self._accounts, _count_identity_in_account)
+        names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_arn_and_id_prefixes)
+        names._accounts = changed.apply_to_totals(self._accounts, _get_account_and_count)
         return names
 
     def find_existing(self, names: Iterable[str]) -> dict[str, str]:
@@ -343,11 +343,11 @@ def _index_by_arn_and_unique_id(identity: Identity) -> list[tuple[str, _ArnAndUn
     return [] if identity.kind == "root" else [(name, pair) for name in pair]
 
 
-def _index_by_role_session_prefix(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
+def _list_session_arn_and_id_prefixes(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
     account, kind, name = identity.name
     pair = f"{_STS_ARN_PREFIX}{account}:assumed-role/{name}/", f"{identity.unique_id}:"
     return [(prefix, pair) for prefix in pair] if kind == "role" else []
 
 
-def _count_identity_in_account(identity: Identity) -> tuple[str, int]:
+def _get_account_and_count(identity: Identity) -> tuple[str, int]:
     return identity.account, 1

@@ -39,15 +39,15 @@ BURST_SECONDS: Final[Mapping[str, float]] = MappingProxyType(
     }
 )
 """How many seconds of unused quota can accumulate. Tools such as Terraform send requests in bursts."""
-RESPONSE_BYTES_PER_EXTRA_REQUEST: Final = 8_192
+RESPONSE_BYTES_PER_QUOTA_UNIT: Final = 8_192
 """A large response counts as one additional request for each multiple of this size."""
-REWRITTEN_BYTES_PER_EXTRA_REQUEST: Final = 384 * 1024
+IDENTITY_STORE_BYTES_PER_QUOTA_UNIT: Final = 384 * 1024
 """A change counts as one additional request for each multiple of this size in the identity store, because every change
 rewrites the whole store.
 """
 _NANOSECONDS_PER_SECOND: Final = 10**9
 """Times are integers, because rounding errors would add up."""
-_MIN_ENTRIES_TO_PRUNE: Final = 4_096
+_MIN_COUNTERS_BEFORE_CLEANUP: Final = 4_096
 
 
 class RequestLimiter:
@@ -64,7 +64,7 @@ class RequestLimiter:
         self._rates = rates
         self._burst_seconds = burst_seconds
         self._used_until: dict[tuple[str, Hashable], int] = {}
-        self._prune_at = _MIN_ENTRIES_TO_PRUNE
+        self._prune_at = _MIN_COUNTERS_BEFORE_CLEANUP
 
     def admit(self, quota: str, payer: Hashable) -> None:
         """Count a request; raises ServiceError Throttling instead if it exceeds the quota."""
@@ -84,7 +84,7 @@ class RequestLimiter:
         self._used_until[quota, payer] = now_ns + ahead
         if len(self._used_until) > self._prune_at:
             self._used_until = {key: until for key, until in self._used_until.items() if until > now_ns}
-            self._prune_at = max(_MIN_ENTRIES_TO_PRUNE, 2 * len(self._used_until))
+            self._prune_at = max(_MIN_COUNTERS_BEFORE_CLEANUP, 2 * len(self._used_until))
         return ahead
 
     def _compute_interval_ns(self, quota: str) -> int:
@@ -112,9 +112,9 @@ class RequestQuotaMeter:
             # account's quota.
             self._limiter.admit(quota, (account, is_root))
             self._counted = quota, (account, is_root)
-            self._limiter.charge(*self._counted, store_bytes // REWRITTEN_BYTES_PER_EXTRA_REQUEST)
+            self._limiter.charge(*self._counted, store_bytes // IDENTITY_STORE_BYTES_PER_QUOTA_UNIT)
 
     def count_response_bytes(self, size: int) -> None:
         """Count a large response as several requests against the rate quota."""
         if self._counted is not None:
-            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_EXTRA_REQUEST)
+            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_QUOTA_UNIT)

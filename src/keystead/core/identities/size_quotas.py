@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.identities.store import IdentityStore
-from keystead.core.identities.store_index import StoreIndex
+from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
 
@@ -22,7 +22,9 @@ with ``keystead principal``.
 """
 
 
-def check_size_quota(index: StoreIndex, before: IdentityStore, after: IdentityStore, account: AccountId) -> None:
+def check_size_quota(
+    index: IdentityStoreIndex, before: IdentityStore, after: IdentityStore, account: AccountId
+) -> None:
     """Check that an account's change keeps the identity store within its size quotas.
 
     Raises ServiceError with the code LimitExceeded otherwise. ``index`` must be the index of the old store, ``before``.

@@ -48,7 +48,7 @@ class TupleDiff(NamedTuple, Generic[Entry]):
             updated.update(list_items(entry))
         return updated
 
-    def apply_to_counters(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
+    def apply_to_totals(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
         """Return a copy of ``totals`` with the removed elements subtracted and the added elements counted.
 
         ``weigh`` returns the dictionary key that an element counts toward, and the amount. Totals that become zero are
@@ -75,7 +75,7 @@ def diff_tuples(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDif
     return TupleDiff(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
 
 
-def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
+def find_index_in_tuple(entries: tuple[Entry, ...], entry: Entry) -> int:
     """Return the index of ``entry`` like ``tuple.index``, but compare with ``is``; raises ValueError.
 
     Avoids a Python loop for speed.

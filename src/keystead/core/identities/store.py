@@ -21,7 +21,7 @@ from keystead.core.identities.principals import Identities
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revocations
 from keystead.identifiers import OperatorId
 
-SEALING_KEYS_MIN_FORMAT_LEVEL: Final = 3
+MIN_FORMAT_LEVEL_FOR_SEALING_KEYS: Final = 3
 """The lowest format level at which the identity store may contain encryption keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
 _MIN_OLD_KEY_RETENTION_MS: Final = 600_000
@@ -65,7 +65,7 @@ class TrustedAuthenticationServices(msgspec.Struct, frozen=True, array_like=True
     """Their operator ids, sorted."""
 
 
-class StorageReencryptionProgress(msgspec.Struct, frozen=True, array_like=True):
+class BucketRecordReencryptionProgress(msgspec.Struct, frozen=True, array_like=True):
     """How far a storage service has got in re-encrypting its bucket records under the newest key."""
 
     operator: OperatorIdField
@@ -89,7 +89,7 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     session_keys: SealingKeys = ()
     bucket_keys: SealingKeys = ()
     holders: TrustedAuthenticationServices = TrustedAuthenticationServices()
-    storage: tuple[StorageReencryptionProgress, ...] = ()
+    storage: tuple[BucketRecordReencryptionProgress, ...] = ()
     """Sorted by operator."""
     key_store_keys: SealingKeys = ()
     """Every generation is kept, because a key store service that was offline for a long time still needs the generation
@@ -108,15 +108,15 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
 
 
 def set_audit_trail_position(
-    stored: IdentityStore, operator: OperatorId, end: AuditTrailPosition | None
+    stored: IdentityStore, service_id: OperatorId, end: AuditTrailPosition | None
 ) -> IdentityStore:
     """Return a copy of the identity store that records where an authentication service's audit trail ends.
 
     ``end`` identifies the last event in that trail, and is None if there are no events.
     """
-    ends = {known.operator: known for known in stored.trail if known.operator != operator}
+    ends = {known.operator: known for known in stored.trail if known.operator != service_id}
     if end is not None:
-        ends[operator] = end
+        ends[service_id] = end
     return replace(stored, trail=tuple([ends[operator_id] for operator_id in sorted(ends)]))
 
 
@@ -185,22 +185,22 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
 
 
 def update_trusted_services(
-    version: int, vouching: Iterable[OperatorId], before: TrustedAuthenticationServices
+    domain_version: int, service_ids: Iterable[OperatorId], previous: TrustedAuthenticationServices
 ) -> TrustedAuthenticationServices:
     """Return the updated list of the authentication services that may know the identity store's encryption keys.
 
     ``service_ids`` are the authentication services in ``domain_version``. The previous list is returned unchanged if it
     comes from a newer domain version, or has the same services.
     """
-    operators = tuple(sorted(vouching))
+    operators = tuple(sorted(service_ids))
     return (
-        before
-        if version < before.version or operators == before.operators
-        else TrustedAuthenticationServices(version, operators)
+        previous
+        if domain_version < previous.version or operators == previous.operators
+        else TrustedAuthenticationServices(domain_version, operators)
     )
 
 
-def has_lost_trusted_service(before: TrustedAuthenticationServices, after: TrustedAuthenticationServices) -> bool:
+def was_trusted_service_removed(before: TrustedAuthenticationServices, after: TrustedAuthenticationServices) -> bool:
     """Whether a service in the old list of trusted authentication services is missing from the new list.
 
     Such a service may still know the identity store's encryption keys.
@@ -208,7 +208,7 @@ def has_lost_trusted_service(before: TrustedAuthenticationServices, after: Trust
     return not set(before.operators) <= set(after.operators)
 
 
-def update_bucket_key_usage(
+def prune_bucket_record_keys(
     stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
 ) -> IdentityStore:
     """Drop the old encryption keys for bucket records that no storage service still needs.
@@ -222,7 +222,7 @@ def update_bucket_key_usage(
     known = {service.operator: service.generation for service in stored.storage} | dict(reported)
     storage = tuple(
         [
-            StorageReencryptionProgress(operator, known[operator])
+            BucketRecordReencryptionProgress(operator, known[operator])
             for operator in sorted(known)
             if operator not in removed
         ]

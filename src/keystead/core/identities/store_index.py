@@ -13,7 +13,7 @@ from keystead.identifiers import AccountId
 _EMPTY_STORE = IdentityStore()
 
 
-class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
+class IdentityStoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Immutable lookup tables, which contain no secret access keys. The default instance indexes an empty store."""
 
     stored: IdentityStore = _EMPTY_STORE
@@ -40,16 +40,16 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     def __repr__(self) -> str:
         return f"IdentityStoreIndex({len(self.identities)} identities)"
 
-    def apply_change(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
+    def apply_change(self, before: IdentityStore, after: IdentityStore) -> "IdentityStoreIndex":
         """Return an index of the identity store ``after``. The current index must have been built from ``before``."""
-        index = self.update_tables(before, after)
+        index = self.apply_change_incrementally(before, after)
         # Duplicate names, which only a faulty host can write, need a full rebuild: an incremental update of one entry
         # could remove the other from the index.
         if _has_duplicates(self) or _has_duplicates(index):
-            return StoreIndex().update_tables(_EMPTY_STORE, after)
+            return IdentityStoreIndex().apply_change_incrementally(_EMPTY_STORE, after)
         return index
 
-    def update_tables(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
+    def apply_change_incrementally(self, before: IdentityStore, after: IdentityStore) -> "IdentityStoreIndex":
         """Return a copy of this index in which the changed identities and policies are replaced.
 
         This method assumes that names are unique. Use ``apply_change`` if the store may contain duplicate names.
@@ -60,8 +60,8 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         public = TupleDiff(
             changed.start, changed.removed, identities[changed.start : changed.start + len(changed.added)]
         )
-        valid_ids = public.apply_to_dict(self.valid_ids, _list_valid_ids)
-        return StoreIndex(
+        valid_ids = public.apply_to_dict(self.valid_ids, _list_unique_id_and_active_key_ids)
+        return IdentityStoreIndex(
             stored=replace(after, identities=identities),
             identities=public.apply_to_dict(self.identities, lambda identity: [(identity.arn, identity)]),
             identities_by_name=public.apply_to_dict(
@@ -71,10 +71,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
                 self.root_users, lambda identity: [(identity.account, identity)] if identity.kind == "root" else []
             ),
             policy_texts=policies.apply_to_dict(self.policy_texts, lambda policy: [(policy.arn, policy.text)]),
-            name_counts=public.apply_to_counters(
+            name_counts=public.apply_to_totals(
                 self.name_counts, lambda identity: ((identity.account, identity.kind, identity.name[2].lower()), 1)
             ),
-            kind_counts=public.apply_to_counters(self.kind_counts, lambda identity: (identity.name[:2], 1)),
+            kind_counts=public.apply_to_totals(self.kind_counts, lambda identity: (identity.name[:2], 1)),
             account_bytes=self.compute_account_bytes(before, after),
             names=self.names.apply_change(public),
             revocation_checker=RevocationChecker(valid_ids, after.ended, [issuer.name for issuer in after.issuers]),
@@ -86,13 +86,13 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
         This index must have been built from the old version (``before``).
         """
-        sizes = diff_tuples(before.identities, after.identities).apply_to_counters(
+        sizes = diff_tuples(before.identities, after.identities).apply_to_totals(
             self.account_bytes, _get_account_and_encoded_size
         )
-        return diff_tuples(before.policies, after.policies).apply_to_counters(sizes, _get_account_and_encoded_size)
+        return diff_tuples(before.policies, after.policies).apply_to_totals(sizes, _get_account_and_encoded_size)
 
 
-def _has_duplicates(index: StoreIndex) -> bool:
+def _has_duplicates(index: IdentityStoreIndex) -> bool:
     stored = index.stored
     return len(index.identities_by_name) < len(stored.identities) or len(index.policy_texts) < len(stored.policies)
 
@@ -101,7 +101,7 @@ def _get_account_and_encoded_size(entry: Identity | ManagedPolicy) -> tuple[Acco
     return entry.account, len(msgspec.msgpack.encode(entry))
 
 
-def _list_valid_ids(identity: Identity) -> list[tuple[str, None]]:
+def _list_unique_id_and_active_key_ids(identity: Identity) -> list[tuple[str, None]]:
     return [(identity.unique_id, None), *[(key.id, None) for key in identity.keys if key.active]]
 
 

@@ -11,7 +11,7 @@ from typing import Final
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.policy_validation import require_valid_sids
 from keystead.core.identities.principals import PrincipalNameIndex
-from keystead.core.identities.web_trust import list_providers, reject_overbroad_web_trust
+from keystead.core.identities.web_trust import list_providers, reject_overbroad_oidc_trust_policy
 from keystead.core.objects.conditions import list_policy_condition_keys
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
@@ -62,7 +62,7 @@ def prepare_trust_policy(
         return text
     document = parse_policy(text, PolicyKind.TRUST)
     _reject_unknown_condition_keys(document)
-    reject_overbroad_web_trust(document, issuers)
+    reject_overbroad_oidc_trust_policy(document, issuers)
     existing = names.find_existing(find_policy_principals(text))
     check_statements(document.statements, partial(_require_existing_principals, {*existing, *existing.values()}))
     if author is not None:  # only the IAM API follows AWS's rules for Sids

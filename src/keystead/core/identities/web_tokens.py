@@ -103,7 +103,7 @@ def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity
         raise _build_invalid_token_error(f"No OpenIDConnect provider found in your account for {url}")
     issuer = _verify_signature(matching_issuers, header, signed, signature)
     subject = _read_subject(claims, issuer)
-    audiences = _list_strings(claims.get("aud"))
+    audiences = _list_strings_in_claim(claims.get("aud"))
     accepted = [audience for audience in audiences if audience in issuer.audiences]
     try:
         _check_type(header, issuer)
@@ -238,7 +238,7 @@ def _build_claim_conditions(
     return group_by_condition_key(fold_case(f"{issuer.name}:"), [*verified, *others])
 
 
-def _list_strings(value: object) -> tuple[str, ...]:
+def _list_strings_in_claim(value: object) -> tuple[str, ...]:
     items = value if isinstance(value, list) else [value]
     return tuple([item for item in items if isinstance(item, str)])
 

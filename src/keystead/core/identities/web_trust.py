@@ -45,7 +45,7 @@ def list_providers(statement: Statement) -> tuple[str, ...]:
     return tuple(sorted([name.partition(_PROVIDER_ARN_MARKER)[2] for name in names if _PROVIDER_ARN_MARKER in name]))
 
 
-def reject_overbroad_web_trust(document: PolicyDocument, issuers: Issuers) -> None:
+def reject_overbroad_oidc_trust_policy(document: PolicyDocument, issuers: Issuers) -> None:
     """Reject a trust policy that could let the tokens of other organizations assume the role.
 
     Raises ServiceError MalformedPolicyDocumentException.
@@ -120,7 +120,9 @@ def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
     provider, *others = providers
     if others:
         return f"names both {provider} and {others[0]}, whose tokens have different claims. Write two statements"
-    if not any(all(map(_is_literal_value, values)) for values in _list_required_values(statement, provider, "aud")):
+    if not any(
+        all(map(_is_literal_value, values)) for values in _list_condition_values_for_claim(statement, provider, "aud")
+    ):
         return (
             f"allows tokens from {provider} for any audience. Use StringEquals on {provider}:aud, without wildcards, "
             "policy variables, IfExists and ForAllValues"
@@ -130,11 +132,11 @@ def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
         # Some providers send an empty value for subjects that belong to no organization.
         if any(
             all(values) and all(map(_is_literal_value, values))
-            for values in _list_required_values(statement, provider, claim)
+            for values in _list_condition_values_for_claim(statement, provider, claim)
         ):
             return ""
     subject_problems = [
-        _describe_overbroad_subject(values) for values in _list_required_values(statement, provider, "sub")
+        _describe_overbroad_subject(values) for values in _list_condition_values_for_claim(statement, provider, "sub")
     ]
     if "" in subject_problems:
         return ""
@@ -143,10 +145,10 @@ def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
         f"allows tokens from {provider} for any subject. Use StringEquals or StringLike on {provider}:sub, without "
         "IfExists and ForAllValues",
     )
-    return f"{problem}. {_suggest_claim_proving_organization(provider, issuer)}"
+    return f"{problem}. {_build_membership_claim_hint(provider, issuer)}"
 
 
-def _list_required_values(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
+def _list_condition_values_for_claim(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
     """Yield the values of each StringEquals or StringLike condition on a claim.
 
     Conditions with IfExists or ForAllValues are skipped, because a token without the claim would satisfy them.
@@ -180,7 +182,7 @@ def _describe_overbroad_subject(patterns: Iterable[str]) -> str:
     return ""
 
 
-def _suggest_claim_proving_organization(provider: str, issuer: Issuer | None) -> str:
+def _build_membership_claim_hint(provider: str, issuer: Issuer | None) -> str:
     if issuer is not None and issuer.membership_claims:
         keys = " or ".join([f"{provider}:{claim}" for claim in issuer.membership_claims])
         return f"Alternatively, require an exact value of {keys} with StringEquals"

@@ -230,7 +230,7 @@ def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyS
     return store
 
 
-def get_state_of_backed_kms_key(binding: BackingKeyMapping, metadata: KeyMetadata) -> BoundKeyState | None:
+def get_kms_key_state_for_key_store(binding: BackingKeyMapping, metadata: KeyMetadata) -> BoundKeyState | None:
     """Return the state to report to a KMS key's custom key store: "ended" if deleted or shredded, else "living".
 
     Returns None unless ``metadata`` has the same key ARN, key store and backing key as ``binding``.

@@ -9,7 +9,7 @@ from keystead.core.keys.states import get_effective_state
 from keystead.core.protocols.aws_json import shapes
 from keystead.identifiers import Region, key_arn
 
-_ALGORITHM_MEMBER_BY_USAGE: Final[dict[shapes.KeyUsageType, str]] = {
+_ALGORITHMS_FIELD_BY_KEY_USAGE: Final[dict[shapes.KeyUsageType, str]] = {
     "ENCRYPT_DECRYPT": "encryption_algorithms",
     "SIGN_VERIFY": "signing_algorithms",
     "GENERATE_VERIFY_MAC": "mac_algorithms",
@@ -58,7 +58,7 @@ def describe_key_metadata(metadata: KeyMetadata, now: int, *, connected: bool = 
 
 def describe_supported_algorithms(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response member that lists the key's algorithms; its name depends on the key usage."""
-    return {_ALGORITHM_MEMBER_BY_USAGE[metadata.usage]: list(get_algorithms(metadata.spec, metadata.usage))}
+    return {_ALGORITHMS_FIELD_BY_KEY_USAGE[metadata.usage]: list(get_algorithms(metadata.spec, metadata.usage))}
 
 
 def get_deprecated_key_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpec | None:
@@ -102,7 +102,7 @@ def _describe_key_store(metadata: KeyMetadata) -> dict[str, Any]:
     if metadata.store is None:
         return {}
     members: dict[str, Any] = {"custom_key_store_id": metadata.store.store}
-    if metadata.is_in_domain_hsms:
+    if metadata.is_in_built_in_key_store:
         return members
     if metadata.store.cluster:
         return members | {"cloud_hsm_cluster_id": metadata.store.cluster}

@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.identifiers import DomainKeyId
 
 
@@ -53,10 +53,10 @@ def remove_material(metadata: KeyMetadata, numbers: tuple[int, ...], newest: Dom
         if version.number in numbers
     }
     fields: dict[str, Any] = {"versions": tuple(emptied.get(version.number, version) for version in metadata.versions)}
-    if PENDING_VERSION_NUMBER not in numbers:
+    if PENDING_KEY_VERSION_NUMBER not in numbers:
         return fields
     # Removal at the primary key discards the pending version in all regions. Removal at a replica deletes only its own
     # copy of the material, and keeps the version listed so that it can be imported again.
     if metadata.is_replica:
-        return fields | {"pending": emptied.get(PENDING_VERSION_NUMBER)}
+        return fields | {"pending": emptied.get(PENDING_KEY_VERSION_NUMBER)}
     return fields | {"pending": None, "left_under": newest}

@@ -75,7 +75,7 @@ def format_owner_index_entry(owner: str, key_id: str) -> AliasName:
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/object/{key_id}")
 
 
-def list_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
+def list_name_and_owner_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
     """Return the index entries of a key's KMIP object; empty for an ordinary key and for a destroyed object."""
     kmip = metadata.kmip
     if kmip is None or _is_destroyed(metadata):
@@ -86,7 +86,10 @@ def list_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
 
 def build_index_changes(before: KeyMetadata | None, after: KeyMetadata) -> tuple[AliasChange, ...]:
     """Return the KMIP index entries to add and remove when a key changes; ``before`` is None for a new key."""
-    old, new = () if before is None else list_index_entries(before), list_index_entries(after)
+    old, new = (
+        () if before is None else list_name_and_owner_index_entries(before),
+        list_name_and_owner_index_entries(after),
+    )
     return (
         *[AliasChange(after.account, after.region, entry, None, after.key_id) for entry in old if entry not in new],
         *[AliasChange(after.account, after.region, entry, after.key_id, None) for entry in new if entry not in old],

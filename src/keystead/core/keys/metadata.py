@@ -16,20 +16,20 @@ from keystead.core.protocols.aws_json.kmip import MAX_NAMES_PER_OBJECT
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
-ORIGINAL_METADATA_FORMAT: Final = 1
-FORMAT_WITH_DISCARDED_MATERIAL: Final = 2
+METADATA_FORMAT_V1: Final = 1
+METADATA_FORMAT_V2: Final = 2
 """Adds the field ``left_under``, for keys whose material was discarded."""
-FORMAT_WITH_LAST_USE_PER_VERSION: Final = 3
+METADATA_FORMAT_V3: Final = 3
 """Adds the last-use time of each older key version, and the field ``rekeyed_from``."""
-FORMAT_WITH_REQUEST_SIGNERS: Final = 4
+METADATA_FORMAT_V4: Final = 4
 """Adds the public keys that must sign requests (``signers``)."""
-FORMAT_WITH_KMIP_OBJECT: Final = 5
+METADATA_FORMAT_V5: Final = 5
 """Adds the fields of a KMIP object."""
-_OMITTED_FIELD_COUNT_BY_FORMAT: Final = {
-    ORIGINAL_METADATA_FORMAT: 5,
-    FORMAT_WITH_DISCARDED_MATERIAL: 4,
-    FORMAT_WITH_LAST_USE_PER_VERSION: 2,
-    FORMAT_WITH_REQUEST_SIGNERS: 1,
+_FIELD_COUNT_ADDED_SINCE_FORMAT: Final = {
+    METADATA_FORMAT_V1: 5,
+    METADATA_FORMAT_V2: 4,
+    METADATA_FORMAT_V3: 2,
+    METADATA_FORMAT_V4: 1,
 }
 """How many trailing fields each format omits, of those from ``left_under`` to ``kmip``."""
 MAX_SIGNERS_PER_KEY: Final = 2
@@ -39,7 +39,7 @@ KEY_STORE_ORIGINS: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHS
 """Origins of keys in a custom key store; each is also the name of a key store type."""
 BUILT_IN_KEY_STORE_ID: Final = "hsm"
 """The id of the built-in custom key store of a domain whose members are all HSMs; it stands for those members."""
-PENDING_VERSION_NUMBER: Final = 0
+PENDING_KEY_VERSION_NUMBER: Final = 0
 """The version number of material that is waiting to become the next version."""
 AttachmentDigest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=32)]
 """SHA-256 of an attachment; empty if the key has none."""
@@ -153,9 +153,9 @@ class BackingKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
     """Id of the HSM cluster; empty for an external key store."""
 
 
-MATERIAL_SENT_TO_OWNER_MARKER: Final = b"\x00"
+MARKER_MATERIAL_SENT_TO_OWNER: Final = b"\x00"
 """A value of ``Suspension.lock``: the owner was given the encrypted key material, and Keystead still has a copy."""
-MATERIAL_ONLY_WITH_OWNER_MARKER: Final = b"\x01"
+MARKER_OWNER_HAS_ONLY_COPY: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the encrypted key material."""
 _MIN_RSA_CIPHERTEXT_BYTES: Final = 384
 """Minimum size of ``Suspension.lock`` after SuspendKey: one ciphertext of a 3072-bit RSA key."""
@@ -186,12 +186,12 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """
 
     @property
-    def is_handed_over(self) -> bool:
+    def is_material_handed_to_owner(self) -> bool:
         """Whether the key was suspended by giving its encrypted material to its owner (HandOverKey).
 
         The alternative, SuspendKey, encrypts the material to the owner's public key and keeps it in the database.
         """
-        return self.lock in {MATERIAL_SENT_TO_OWNER_MARKER, MATERIAL_ONLY_WITH_OWNER_MARKER}
+        return self.lock in {MARKER_MATERIAL_SENT_TO_OWNER, MARKER_OWNER_HAS_ONLY_COPY}
 
 
 class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
@@ -214,7 +214,7 @@ class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=T
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4, 5] = ORIGINAL_METADATA_FORMAT
+    format: Literal[1, 2, 3, 4, 5] = METADATA_FORMAT_V1
     account: AccountId
     region: Region
     key_id: KeyId
@@ -287,7 +287,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return key_arn(self.region, self.account, self.key_id)
 
     @property
-    def is_in_domain_hsms(self) -> bool:
+    def is_in_built_in_key_store(self) -> bool:
         """Whether the key is in the built-in key store, so that its material exists only in Keystead's own HSMs."""
         return self.store is not None and self.store.store == BUILT_IN_KEY_STORE_ID
 
@@ -297,7 +297,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
         Keys in the built-in key store (Keystead's own HSMs) have no external backing key.
         """
-        return None if self.is_in_domain_hsms else self.store
+        return None if self.is_in_built_in_key_store else self.store
 
     @property
     def is_replica(self) -> bool:
@@ -325,7 +325,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     def get_version(self, number: int) -> KeyVersion | None:
         """Return the key version with this number, or None. Number 0 stands for the pending version."""
-        if number == PENDING_VERSION_NUMBER:
+        if number == PENDING_KEY_VERSION_NUMBER:
             return self.pending
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
@@ -336,7 +336,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         version's number is then translated to 0, the number of the pending version.
         """
         has_pending = self.multi_region is not None and self.pending is not None and self.pending.has_material
-        return PENDING_VERSION_NUMBER if has_pending and number == len(self.versions) + 1 else number
+        return PENDING_KEY_VERSION_NUMBER if has_pending and number == len(self.versions) + 1 else number
 
     def get_attachment_digest(self, kind: str) -> bytes:
         """Return the SHA-256 of the key's policy, tags, grants or other attachment; empty if the key has none."""
@@ -359,8 +359,8 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
     is_damaged = metadata.origin != EXTERNAL_ORIGIN and not all(
         version.has_material for version in metadata.all_versions
     )
-    is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
-    is_new = is_handed_over or metadata.is_in_domain_hsms or metadata.format != ORIGINAL_METADATA_FORMAT
+    is_handed_over = metadata.suspended is not None and metadata.suspended.is_material_handed_to_owner
+    is_new = is_handed_over or metadata.is_in_built_in_key_store or metadata.format != METADATA_FORMAT_V1
     if metadata.kmip is not None:
         return 4
     if metadata.signers:
@@ -370,18 +370,18 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
 
 def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
     """Return the metadata in the oldest format that can hold all of its fields."""
-    needed = _get_oldest_format_that_fits(metadata)
+    needed = _get_minimum_metadata_format(metadata)
     return metadata if metadata.format == needed else replace(metadata, format=needed)
 
 
-def _get_oldest_format_that_fits(metadata: KeyMetadata) -> int:
+def _get_minimum_metadata_format(metadata: KeyMetadata) -> int:
     if metadata.kmip is not None:
-        return FORMAT_WITH_KMIP_OBJECT
+        return METADATA_FORMAT_V5
     if metadata.signers:
-        return FORMAT_WITH_REQUEST_SIGNERS
+        return METADATA_FORMAT_V4
     if metadata.old_uses or metadata.rekeyed_from is not None:
-        return FORMAT_WITH_LAST_USE_PER_VERSION
-    return ORIGINAL_METADATA_FORMAT if metadata.left_under is None else FORMAT_WITH_DISCARDED_MATERIAL
+        return METADATA_FORMAT_V3
+    return METADATA_FORMAT_V1 if metadata.left_under is None else METADATA_FORMAT_V2
 
 
 def _encode_array(metadata: KeyMetadata) -> bytes:
@@ -390,7 +390,7 @@ def _encode_array(metadata: KeyMetadata) -> bytes:
     Those fields are empty, so each takes exactly one byte at the end of the encoding.
     """
     encoded = _encoder.encode(metadata)
-    missing = _OMITTED_FIELD_COUNT_BY_FORMAT.get(metadata.format, 0)
+    missing = _FIELD_COUNT_ADDED_SINCE_FORMAT.get(metadata.format, 0)
     if not missing:
         return encoded
     size = int.from_bytes(encoded[1:_ARRAY_HEADER_BYTES], "big")
@@ -429,9 +429,11 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
     rule_ok = metadata.rule is None or metadata.rule.age > 0 or metadata.rule.unused > 0
     store_ok = (metadata.store is not None) is (metadata.origin in KEY_STORE_ORIGINS)
     suspended = metadata.suspended
-    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_RSA_CIPHERTEXT_BYTES
+    has_lock = (
+        suspended is None or suspended.is_material_handed_to_owner or len(suspended.lock) >= _MIN_RSA_CIPHERTEXT_BYTES
+    )
     if (
-        metadata.format != _get_oldest_format_that_fits(metadata)
+        metadata.format != _get_minimum_metadata_format(metadata)
         or not has_lock
         or not _are_sorted_and_unique(metadata.signers)
     ):
@@ -460,7 +462,7 @@ def _has_valid_versions(metadata: KeyMetadata) -> bool:
     """
     related = metadata.multi_region is not None
     if metadata.pending is not None and (
-        metadata.pending.number != PENDING_VERSION_NUMBER or not (metadata.pending.has_material or related)
+        metadata.pending.number != PENDING_KEY_VERSION_NUMBER or not (metadata.pending.has_material or related)
     ):
         return False
     if metadata.origin != EXTERNAL_ORIGIN:

@@ -27,7 +27,7 @@ from keystead.core.replication.shared import record_regions_to_notify
 from keystead.primitives.digest import sha256
 
 NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
-_ATTACHMENTS_WITHOUT_OWN_DIGEST_FIELD: Final = (
+_ATTACHMENTS_HASHED_BY_CALLER: Final = (
     PUBLIC_KEY_ATTACHMENT,
     KMIP_VALUE_ATTACHMENT,
     KMIP_ATTRIBUTES_ATTACHMENT,
@@ -119,10 +119,10 @@ def write_metadata(
     digests: dict[str, Any] = {
         kind: compute_attachment_digest(content)
         for kind, content in attachments.items()
-        if kind not in _ATTACHMENTS_WITHOUT_OWN_DIGEST_FIELD
+        if kind not in _ATTACHMENTS_HASHED_BY_CALLER
     }
     metadata = replace(metadata, **digests)
-    sealed = vault.seal_metadata(encode_metadata(metadata))
+    sealed = vault.encrypt_metadata(encode_metadata(metadata))
     return KeyChange(
         metadata.key_id,
         metadata.account,

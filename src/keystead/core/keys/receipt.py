@@ -11,10 +11,10 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus, Version
+from keystead.core.domain.state import DomainState, DroppedDomainKey, SealingKeyRecord, SealingKeyStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
-from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_consecutive_domain_keys
+from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_in_range
 from keystead.errors import NotShredded, ReceiptRefused, RecordError, SignatureError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
@@ -34,7 +34,7 @@ class DestroyedMaterial(msgspec.Struct, frozen=True, array_like=True):
     """The material id."""
     token: Bytes32
     """SHA-256 of the key token."""
-    domain_keys: Annotated[tuple[DroppedKey, ...], Meta(min_length=1)]
+    domain_keys: Annotated[tuple[DroppedDomainKey, ...], Meta(min_length=1)]
     """Every domain key that may have sealed the material, oldest first."""
 
 
@@ -63,7 +63,7 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     """
 
     @property
-    def undestroyed_sealing_keys(self) -> tuple[SealingKeyRecord, ...]:
+    def sealing_keys_that_may_still_exist(self) -> tuple[SealingKeyRecord, ...]:
         """The sealing keys that may still exist. Shredding is complete if there are none.
 
         A sealing key is a security module's key pair. It can decrypt the domain keys that protected the key material.
@@ -75,7 +75,7 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
         )
 
 
-class ReceiptSignature(msgspec.Struct, frozen=True, array_like=True):
+class SignatureOnShreddingReceipt(msgspec.Struct, frozen=True, array_like=True):
     """A member's signature, classical and post-quantum."""
 
     member: Bytes16
@@ -86,7 +86,7 @@ class KeyShreddingReceipt(msgspec.Struct, frozen=True, array_like=True):
     """The encoded body, and every active member's signature over it, in the order of the members."""
 
     body: bytes
-    signatures: tuple[ReceiptSignature, ...]
+    signatures: tuple[SignatureOnShreddingReceipt, ...]
 
 
 RECEIPT_BODY_CODEC: Final[DocumentCodec[ShreddingReceiptBody]] = DocumentCodec(
@@ -129,7 +129,7 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
                 version.number,
                 version.material_id,
                 version.token,
-                _require_dropped_domain_keys(progress, version.number),
+                _check_domain_keys_were_dropped(progress, version.number),
             )
             for version in metadata.all_versions
         ),
@@ -139,12 +139,12 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
     return RECEIPT_BODY_CODEC.encode(body)
 
 
-def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
+def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> SignatureOnShreddingReceipt:
     """Sign the body of a key destruction receipt. A module must sign only a body that it has built itself."""
-    return ReceiptSignature(member, key.sign(DomainSeparationLabel.SHREDDING_RECEIPT, body))
+    return SignatureOnShreddingReceipt(member, key.sign(DomainSeparationLabel.SHREDDING_RECEIPT, body))
 
 
-def encode_receipt(body: bytes, signatures: Iterable[ReceiptSignature]) -> bytes:
+def encode_receipt(body: bytes, signatures: Iterable[SignatureOnShreddingReceipt]) -> bytes:
     """Encode the receipt with these signatures."""
     return RECEIPT_CODEC.encode(
         KeyShreddingReceipt(body, tuple(sorted(signatures, key=lambda signature: signature.member)))
@@ -171,9 +171,9 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Shred
     return body
 
 
-def _require_dropped_domain_keys(progress: ShreddingProgress, version: int) -> tuple[DroppedKey, ...]:
+def _check_domain_keys_were_dropped(progress: ShreddingProgress, version: int) -> tuple[DroppedDomainKey, ...]:
     domain_keys = progress.domain_keys_to_drop[version]
-    dropped = tuple(domain_key for domain_key in domain_keys if isinstance(domain_key, DroppedKey))
+    dropped = tuple(domain_key for domain_key in domain_keys if isinstance(domain_key, DroppedDomainKey))
     if dropped != domain_keys:
         raise NotShredded("the key material may still be recoverable, because an old domain key has not been destroyed")
     return dropped
@@ -201,7 +201,7 @@ def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> N
     """
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
-        known = list_consecutive_domain_keys(state, DomainKeyId(first.id), DomainKeyId(last.id))
+        known = list_domain_keys_in_range(state, DomainKeyId(first.id), DomainKeyId(last.id))
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
     if version.domain_keys != known:

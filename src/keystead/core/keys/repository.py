@@ -99,7 +99,7 @@ class KeyWriter(Protocol):
         """
 
 
-class DomainKeyWriteControl(Protocol):
+class WriteFenceForDomainKeys(Protocol):
     """Controls which domain keys new records may be sealed under. Only the coordinator uses this interface."""
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:

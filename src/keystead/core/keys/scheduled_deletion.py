@@ -14,7 +14,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.attachments import decode_aliases
 from keystead.core.keys.imported import find_expired_versions, remove_material
-from keystead.core.keys.kmip import list_index_entries
+from keystead.core.keys.kmip import list_name_and_owner_index_entries
 from keystead.core.keys.metadata import KeyMetadata, get_destruction_date
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
@@ -33,7 +33,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class DueDateConfirmation(msgspec.Struct, frozen=True, array_like=True):
+class ConfirmationThatDeletionIsDue(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed confirmation that, by its clock, a key's deletion or expiry date has passed."""
 
     domain: Bytes32
@@ -45,12 +45,12 @@ class DueDateConfirmation(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-DUE_DATE_CONFIRMATION_CODEC: Final[DocumentCodec[DueDateConfirmation]] = DocumentCodec(
-    DueDateConfirmation, "keystead end due", 1
+DELETION_CONFIRMATION_CODEC: Final[DocumentCodec[ConfirmationThatDeletionIsDue]] = DocumentCodec(
+    ConfirmationThatDeletionIsDue, "keystead end due", 1
 )
 
 
-def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
+def get_most_recent_past_due_date(metadata: KeyMetadata, now: int) -> int:
     """Return the most recent past date on which the key or its imported material was due for deletion.
 
     Raises EndNotDue if nothing is due for deletion yet.
@@ -73,10 +73,12 @@ def confirm_deletion_is_due(
 
     Raises EndNotDue if nothing is due for deletion yet.
     """
-    due_date = get_latest_due_date(key.metadata, now)
+    due_date = get_most_recent_past_due_date(key.metadata, now)
     digest = sha256(key.sealed)
     signature = identity.sign(DomainSeparationLabel.END_DUE, _encode_signed_content(domain, digest, due_date, member))
-    return DUE_DATE_CONFIRMATION_CODEC.encode(DueDateConfirmation(domain, digest, due_date, member, signature))
+    return DELETION_CONFIRMATION_CODEC.encode(
+        ConfirmationThatDeletionIsDue(domain, digest, due_date, member, signature)
+    )
 
 
 def verify_deletion_is_due(
@@ -92,13 +94,13 @@ def verify_deletion_is_due(
         NotAgreed: the confirmation is missing, is for a different key record, or is not from another active module.
         FormatError, SignatureError: the confirmation is malformed, or its signature is invalid.
     """
-    due_here = get_latest_due_date(key.metadata, now)
+    due_here = get_most_recent_past_due_date(key.metadata, now)
     others = state.active_member_ids - {member}
     if not others:
         return due_here
     if not statement:
         raise NotAgreed("a second security module must confirm that the scheduled deletion is due")
-    due_statement = DUE_DATE_CONFIRMATION_CODEC.decode(statement)
+    due_statement = DELETION_CONFIRMATION_CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
     # example after its deletion was cancelled.
@@ -114,7 +116,7 @@ def verify_deletion_is_due(
         _encode_signed_content(*expected, due_statement.due, author.id),
         due_statement.signature,
     )
-    return get_latest_due_date(key.metadata, min(due_here, due_statement.due))
+    return get_most_recent_past_due_date(key.metadata, min(due_here, due_statement.due))
 
 
 def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_date: int, now: int) -> KeyTransaction:
@@ -136,17 +138,20 @@ def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_da
 
 def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction:
     change = build_next_state(
-        vault, key, attachments=build_empty_aliases_and_grants(key.metadata), **build_shredded_key_fields(now)
+        vault,
+        key,
+        attachments=build_removal_of_aliases_and_grants(key.metadata),
+        **build_metadata_update_for_shredding(now),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
 
-def build_shredded_key_fields(marked: int) -> dict[str, Any]:
+def build_metadata_update_for_shredding(marked_at: int) -> dict[str, Any]:
     """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp."""
-    return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
+    return {"shredded": marked_at, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
 
 
-def build_empty_aliases_and_grants(metadata: KeyMetadata) -> dict[str, bytes]:
+def build_removal_of_aliases_and_grants(metadata: KeyMetadata) -> dict[str, bytes]:
     """Return empty alias and grant lists for a key that is being deleted or shredded."""
     return {kind: b"" for kind in (ALIASES_ATTACHMENT, GRANTS_ATTACHMENT) if metadata.get_attachment_digest(kind)}
 
@@ -160,7 +165,7 @@ def build_alias_removals(key: VerifiedKeyRecord) -> tuple[AliasChange, ...]:
     aliases = [alias.name for alias in decode_aliases(key.get_attachment(ALIASES_ATTACHMENT))]
     return tuple(
         AliasChange(metadata.account, metadata.region, name, None, metadata.key_id)
-        for name in (*aliases, *list_index_entries(metadata))
+        for name in (*aliases, *list_name_and_owner_index_entries(metadata))
     )
 
 

@@ -19,14 +19,14 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, MATERIAL_SENT_TO_OWNER_MARKER, KeyMetadata, KeyVersion
+from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedDomainKey, SealingKeyRecord, SealingKeyStatus
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, MARKER_MATERIAL_SENT_TO_OWNER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
-from keystead.core.replication.shared import get_primary_to_notify_of_deletion
+from keystead.core.replication.shared import get_region_to_notify_of_deleted_replica
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import DomainKeyId, Region
 
-KnownDomainKey: TypeAlias = DomainKeyEntry | DroppedKey
+KnownDomainKey: TypeAlias = DomainKeyEntry | DroppedDomainKey
 AWS_KMS_ORIGIN: Final = "AWS_KMS"
 """The origin of keys whose material a security module generated."""
 
@@ -89,22 +89,25 @@ def compute_shredding_progress(
         None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
     )  # each region imports the material itself
     sent_until = related.sent_until if related else None
-    unacknowledged_region = get_primary_to_notify_of_deletion(metadata) if related else None
+    unacknowledged_region = get_region_to_notify_of_deleted_replica(metadata) if related else None
     awaited, given_up = (None, unacknowledged_region) if sent_until else (unacknowledged_region, None)
     until = [DomainKeyId(last) for last in (sent_until, metadata.left_under) if last]
     domain_keys_to_drop = {
-        version.number: find_domain_keys_that_sealed_material(
+        version.number: find_domain_keys_protecting_material(
             metadata, version, state, token_domain_keys[version.number], *until
         )
         for version in metadata.all_versions
     }
     holders = find_recipients_of_domain_keys(state, chain.from_iterable(domain_keys_to_drop.values()))
-    found = {version: _get_known_domain_key(state, domain_key) for version, domain_key in token_domain_keys.items()}
+    found = {
+        version: _get_existing_or_dropped_domain_key(state, domain_key)
+        for version, domain_key in token_domain_keys.items()
+    }
     status = _get_shredding_status(metadata, domain_keys_to_drop, holders, awaited)
     return ShreddingProgress(status, found, domain_keys_to_drop, holders, awaited, given_up)
 
 
-def find_domain_keys_that_sealed_material(
+def find_domain_keys_protecting_material(
     metadata: KeyMetadata, version: KeyVersion, state: DomainState, *last: DomainKeyId
 ) -> tuple[KnownDomainKey, ...]:
     """Return every domain key that could be used to recover a copy of this key version's material, oldest first.
@@ -118,26 +121,24 @@ def find_domain_keys_that_sealed_material(
 
     Raises RecordError if the domain's history has no such range of keys.
     """
-    first = _get_known_domain_key(state, DomainKeyId(version.domain_key))
+    first = _get_existing_or_dropped_domain_key(state, DomainKeyId(version.domain_key))
     if metadata.origin == EXTERNAL_ORIGIN or metadata.multi_region is not None:
         dropped_later: list[KnownDomainKey] = [
             entry for entry in state.dropped if entry.dropped_version > first.added_version
         ]
-        first = min([*dropped_later, *state.domain_keys], key=_get_domain_version_when_added)
-    return list_consecutive_domain_keys(state, DomainKeyId(first.id), *last)
+        first = min([*dropped_later, *state.domain_keys], key=_get_domain_version_that_added_key)
+    return list_domain_keys_in_range(state, DomainKeyId(first.id), *last)
 
 
-def list_consecutive_domain_keys(
-    state: DomainState, first: DomainKeyId, *last: DomainKeyId
-) -> tuple[KnownDomainKey, ...]:
+def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownDomainKey, ...]:
     """Return the domain keys from ``first`` through the newest key in ``last``, in order of creation.
 
     Key material is always re-encrypted under the newest domain key, so a copy may exist under any key in this range.
     Raises RecordError if the domain's history has no such range of keys.
     """
     begun, ended = (
-        _get_known_domain_key(state, first).added_version,
-        max(_get_known_domain_key(state, domain_key).added_version for domain_key in last),
+        _get_existing_or_dropped_domain_key(state, first).added_version,
+        max(_get_existing_or_dropped_domain_key(state, domain_key).added_version for domain_key in last),
     )
     all_domain_keys: list[KnownDomainKey] = [*state.dropped, *state.domain_keys]
     found = sorted(
@@ -165,11 +166,11 @@ def find_recipients_of_domain_keys(
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
     """Whether these domain keys are destroyed, and so is every private key that could decrypt them."""
-    dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
+    dropped = all(isinstance(domain_key, DroppedDomainKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
 
 
-def _get_known_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownDomainKey:
+def _get_existing_or_dropped_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownDomainKey:
     listed = state.find_domain_key(domain_key)
     if listed is not None:
         return listed
@@ -194,7 +195,7 @@ def _get_shredding_status(
     return TRANSITIONS[marked, ShreddingEvent.COPIES_UNREADABLE] if is_complete else marked
 
 
-class SuspensionProgress(msgspec.Struct, frozen=True):
+class ProgressOfSuspendingKey(msgspec.Struct, frozen=True):
     """Progress of a suspension: which old copies of the material may still be readable without the owner."""
 
     status: SuspensionStatus
@@ -204,28 +205,28 @@ class SuspensionProgress(msgspec.Struct, frozen=True):
     """Every module public key to which one of these domain keys was ever encrypted."""
 
 
-def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> SuspensionProgress:
+def compute_progress_of_suspending_key(metadata: KeyMetadata, state: DomainState) -> ProgressOfSuspendingKey:
     """Return whether old copies of a suspended key's material may still be readable, and under which domain keys.
 
     Raises RecordError if the key's metadata refers to a domain key that this domain never had.
     """
     if metadata.suspended is None:
-        return SuspensionProgress("NONE", (), ())
+        return ProgressOfSuspendingKey("NONE", (), ())
     last = DomainKeyId(metadata.suspended.domain_key)
     domain_keys = {
         domain_key
         for version in metadata.versions
-        for domain_key in find_domain_keys_that_sealed_material(metadata, version, state, last)
+        for domain_key in find_domain_keys_protecting_material(metadata, version, state, last)
     }
-    all_domain_keys = tuple(sorted(domain_keys, key=_get_domain_version_when_added))
+    all_domain_keys = tuple(sorted(domain_keys, key=_get_domain_version_that_added_key))
     holders = find_recipients_of_domain_keys(state, all_domain_keys)
-    is_complete = metadata.suspended.lock != MATERIAL_SENT_TO_OWNER_MARKER and are_domain_keys_destroyed(
+    is_complete = metadata.suspended.lock != MARKER_MATERIAL_SENT_TO_OWNER and are_domain_keys_destroyed(
         all_domain_keys, holders
     )
-    return SuspensionProgress("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)
+    return ProgressOfSuspendingKey("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)
 
 
-def _get_domain_version_when_added(domain_key: KnownDomainKey) -> int:
+def _get_domain_version_that_added_key(domain_key: KnownDomainKey) -> int:
     return domain_key.added_version
 
 

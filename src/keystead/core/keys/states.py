@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from keystead.core.keys.imported import has_all_material
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, get_destruction_date
 from keystead.core.protocols.aws_json.shapes import KeyState
-from keystead.core.replication.shared import lacks_pending_material
+from keystead.core.replication.shared import must_import_material_for_rotation
 from keystead.errors import ServiceError
 
 RejectingStates: TypeAlias = Mapping[KeyState, str]
@@ -89,7 +89,7 @@ def is_deleted_or_shredded(metadata: KeyMetadata, now: int) -> bool:
     return metadata.shredded > 0 or 0 < get_destruction_date(metadata) <= now
 
 
-def is_state_determined_by_metadata(metadata: KeyMetadata) -> bool:
+def key_state_depends_only_on_metadata(metadata: KeyMetadata) -> bool:
     """Whether the key's state depends on its metadata alone, not on time or a key store."""
     return (
         metadata.external_backing_key is None
@@ -127,5 +127,5 @@ def _is_primary_region_change_pending(metadata: KeyMetadata) -> bool:
         related is not None
         and metadata.is_replica
         and related.primary in related.unacknowledged
-        and not lacks_pending_material(metadata)
+        and not must_import_material_for_rotation(metadata)
     )

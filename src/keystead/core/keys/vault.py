@@ -19,7 +19,7 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.secret import Secret
 
 
-class NewEncryptedKeyMaterial(msgspec.Struct, frozen=True, gc=False):
+class EncryptedKeyMaterialToStore(msgspec.Struct, frozen=True, gc=False):
     """New key material, encrypted under a domain key (a key token)."""
 
     change: KeyTokenChange
@@ -53,9 +53,9 @@ class PlaintextMaterial(msgspec.Struct, frozen=True, gc=False):
 
     secret: Secret
     id: bytes
-    """See ``NewEncryptedKeyMaterial.material_id``."""
+    """See ``EncryptedKeyMaterialToStore.material_id``."""
     public_key: bytes
-    """See ``NewEncryptedKeyMaterial.public_key``."""
+    """See ``EncryptedKeyMaterialToStore.public_key``."""
 
 
 class DataKeyPair(msgspec.Struct, frozen=True, gc=False):
@@ -88,7 +88,7 @@ class KeyMaterialForOwner(msgspec.Struct, frozen=True, gc=False):
     """These replace all of the key's tokens. They can reproduce ``sealed_key`` until the owner confirms receipt."""
 
 
-class KeyHandoverService(Protocol):
+class ServiceForHandingKeysToOwners(Protocol):
     """Implements HandOverKey, which suspends a key by giving its encrypted material (the sealed key) to its owner.
 
     Every method raises RecordError if a key token cannot be decrypted or belongs to another key.
@@ -97,7 +97,7 @@ class KeyHandoverService(Protocol):
     def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
-    def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
+    def get_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
         """Return the same encrypted key material that HandOverKey already sent to the key's owner.
 
         This lets a retried request get the same response, until ``discard_material_sent_to_owner`` is called.
@@ -110,7 +110,7 @@ class KeyHandoverService(Protocol):
         the secret that decrypts the owner's copy.
         """
 
-    def restore_material_returned_by_owner(
+    def restore_key_material_from_owners_copy(
         self, key: VerifiedKeyRecord, sealed_key: bytes
     ) -> tuple[KeyTokenChange, ...]:
         """Make a key usable again from the encrypted material (``sealed_key``) that HandOverKey gave to its owner.
@@ -135,7 +135,7 @@ class Vault(Protocol):
         """The domain key that seals new records."""
 
     @property
-    def key_handover_service(self) -> KeyHandoverService:
+    def key_handover_service(self) -> ServiceForHandingKeysToOwners:
         """The interface for HandOverKey, which gives a key's encrypted material to its owner."""
 
     def make_encryptor(
@@ -170,7 +170,7 @@ class Vault(Protocol):
     def generate_random(self, size: int) -> bytearray:
         """Return random bytes in a buffer that the caller wipes."""
 
-    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> EncryptedKeyMaterialToStore:
         """Generate new key material, and return it encrypted under a domain key (as a key token).
 
         Raises:
@@ -206,7 +206,7 @@ class Vault(Protocol):
 
     def seal_material(
         self, metadata: KeyMetadata, version: int, material: PlaintextMaterial
-    ) -> NewEncryptedKeyMaterial:
+    ) -> EncryptedKeyMaterialToStore:
         """Encrypt imported or replicated key material under a domain key, and return the resulting key token."""
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
@@ -216,7 +216,7 @@ class Vault(Protocol):
             RecordError: the record lacks the pending material, or that material cannot be decrypted for this key.
         """
 
-    def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
+    def suspend_key(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
         """Encrypt the material of every key version under a new key, and encrypt that key to the owner's RSA key.
 
         Raises:
@@ -278,8 +278,8 @@ class Vault(Protocol):
     def require_format_level(self, level: int) -> None:
         """Raise NeedsHigherLevel or NotReady unless records of this format level may be written."""
 
-    def open_metadata(self, sealed: bytes) -> bytes:
+    def decrypt_metadata(self, sealed: bytes) -> bytes:
         """Decrypt sealed key metadata; raises RecordError if this domain did not seal it."""
 
-    def seal_metadata(self, written: bytes) -> SealedKeyMetadata:
+    def encrypt_metadata(self, written: bytes) -> SealedKeyMetadata:
         """Seal encoded metadata under the newest domain key."""

@@ -4,11 +4,11 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import DAY_MS, PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import DAY_MS, PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.states import get_effective_state, is_deleted_or_shredded
-from keystead.core.keys.vault import NewEncryptedKeyMaterial, Vault
+from keystead.core.keys.vault import EncryptedKeyMaterialToStore, Vault
 from keystead.errors import RecordError, RotationNotDue
 from keystead.primitives.digest import sha256
 
@@ -61,7 +61,7 @@ def _compute_next_rotation_date(metadata: KeyMetadata, now: int) -> int:
 
 
 def build_key_version(
-    new: NewEncryptedKeyMaterial, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
+    new: EncryptedKeyMaterialToStore, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
 ) -> KeyVersion:
     """Build the key version for a new key token. ``name`` is the caller's name for the material, if any."""
     return KeyVersion(
@@ -83,7 +83,7 @@ def generate_next_version(
     For a key without replicas, the new material becomes current immediately. For a key with replicas, it is stored as
     pending, so that every region can decrypt with it before any region encrypts with it.
     """
-    number = PENDING_VERSION_NUMBER if metadata.replicas else metadata.newest_version.number + 1
+    number = PENDING_KEY_VERSION_NUMBER if metadata.replicas else metadata.newest_version.number + 1
     new = vault.generate_encrypted_key_material(metadata, number)
     version = build_key_version(new, now, kind, name)
     fields: dict[str, Any] = {"pending": version} if metadata.replicas else {"versions": (*metadata.versions, version)}

@@ -115,16 +115,18 @@ def _read_attributes(items: Iterable[Item]) -> tuple[Attribute, ...]:
     for attribute in attributes:
         if get_rule(attribute.name).access is AttributeMutability.NEVER:
             raise KmipError(Reason.INVALID_FIELD, f"Only the server sets the attribute {attribute.name}.")
-    return _assign_indexes(attributes)
+    return _number_attributes_with_same_name(attributes)
 
 
 def _merge_templates(general: Sequence[Attribute], specific: Sequence[Attribute]) -> tuple[Attribute, ...]:
     """Merge two attribute lists. If both have an attribute that may occur only once, the one in ``specific`` wins."""
     overridden = {attribute.name for attribute in specific if not get_rule(attribute.name).is_repeatable}
-    return _assign_indexes([*[attribute for attribute in general if attribute.name not in overridden], *specific])
+    return _number_attributes_with_same_name(
+        [*[attribute for attribute in general if attribute.name not in overridden], *specific]
+    )
 
 
-def _assign_indexes(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
+def _number_attributes_with_same_name(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
     indexed: list[Attribute] = []
     latest: dict[str, list[Attribute]] = {}
     for attribute in attributes:

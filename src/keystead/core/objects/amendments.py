@@ -60,7 +60,7 @@ decode_metadata_update: Final = _codec.decode
 """Raises FormatError."""
 
 
-def build_path_of_updated_bucket_marker(bucket: str) -> str:
+def build_path_of_bucket_marker(bucket: str) -> str:
     """Return the path of a flag object, which exists if the metadata of any object in this bucket has been updated."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 

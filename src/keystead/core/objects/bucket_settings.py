@@ -54,7 +54,7 @@ def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> B
 
 
 def _put_encryption(bucket: Bucket, body: bytes) -> Bucket:
-    rule = _parse_only_rule(body)
+    rule = _parse_single_rule(body)
     algorithm = rule.findtext("{*}ApplyServerSideEncryptionByDefault/{*}SSEAlgorithm", "")
     key = rule.findtext("{*}ApplyServerSideEncryptionByDefault/{*}KMSMasterKeyID", "").strip()
     blocked = {element.text or "" for element in rule.iterfind("{*}BlockedEncryptionTypes/{*}EncryptionType")}
@@ -118,7 +118,7 @@ def _render_public_access_block(bucket: Bucket) -> bytes:
 
 
 def _put_ownership_controls(bucket: Bucket, body: bytes) -> Bucket:
-    ownership = _parse_only_rule(body).findtext("{*}ObjectOwnership", "")
+    ownership = _parse_single_rule(body).findtext("{*}ObjectOwnership", "")
     if ownership not in OBJECT_OWNERSHIPS:
         raise build_malformed_xml_error()
     check_object_ownership(ownership)
@@ -131,7 +131,7 @@ def _render_ownership_controls(bucket: Bucket) -> bytes:
     return encode_document("OwnershipControls", {"Rule": {"ObjectOwnership": BUCKET_OWNER_ENFORCED}})
 
 
-def _parse_only_rule(body: bytes) -> Element:
+def _parse_single_rule(body: bytes) -> Element:
     rules = parse_document(body).findall("{*}Rule")
     if len(rules) != 1:
         raise build_malformed_xml_error()

@@ -21,11 +21,11 @@ from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
 DEFAULT_KEY_ALIAS: Final = STORAGE_KEY_ALIAS
 """Alias of the key that the storage service creates when an account first needs one."""
-_FORMAT_BYTE_BEFORE_KEY_ROTATION: Final = b"\x01"
+_SINGLE_KEY_RECORD_FORMAT: Final = b"\x01"
 """Format byte of a record that is encrypted under generation 1 of the bucket key, the only one that version 0.2 has."""
-_FORMAT_BYTE_AFTER_KEY_ROTATION: Final = b"\x02"
+_MULTI_KEY_RECORD_FORMAT: Final = b"\x02"
 """Format byte of a record that has one encrypted copy for each of several generations of the bucket key."""
-_MAX_BYTES_OF_OLD_RECORD_COPIES: Final = 32_768
+_MAX_BYTES_UNDER_OLD_KEYS: Final = 32_768
 """Size limit for the copies of a record under former keys. It is needed because the whole record is sent to the
 authentication service with every request for the bucket.
 """
@@ -113,13 +113,13 @@ def encrypt_bucket_record(bucket: Bucket, keys: SealingKeys, randomness: Randomn
     )
     newest = _SealedBucketRecord(generation, nonce + sealed)
     if generation == 1:
-        return _FORMAT_BYTE_BEFORE_KEY_ROTATION + newest.sealed
-    older, remaining_bytes = [], _MAX_BYTES_OF_OLD_RECORD_COPIES
+        return _SINGLE_KEY_RECORD_FORMAT + newest.sealed
+    older, remaining_bytes = [], _MAX_BYTES_UNDER_OLD_KEYS
     for copy in _parse_encrypted_bucket_records(previous) if previous else ():
         remaining_bytes -= len(copy.sealed)
         if copy.generation < generation and remaining_bytes >= 0:
             older.append(copy)
-    return _FORMAT_BYTE_AFTER_KEY_ROTATION + _copies_codec.encode((newest, *older))
+    return _MULTI_KEY_RECORD_FORMAT + _copies_codec.encode((newest, *older))
 
 
 def decrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
@@ -162,9 +162,9 @@ def _parse_encrypted_bucket_records(sealed: bytes) -> tuple[_SealedBucketRecord,
     The authentication service rotates the key that encrypts these records. Each ciphertext is under a different version
     of that key.
     """
-    if sealed[:1] == _FORMAT_BYTE_BEFORE_KEY_ROTATION:
+    if sealed[:1] == _SINGLE_KEY_RECORD_FORMAT:
         return (_SealedBucketRecord(1, sealed[1:]),)
-    if sealed[:1] != _FORMAT_BYTE_AFTER_KEY_ROTATION:
+    if sealed[:1] != _MULTI_KEY_RECORD_FORMAT:
         raise SealError("the bucket record has an unknown format")
     copies = _copies_codec.decode(sealed[1:])
     generations = [copy.generation for copy in copies]
@@ -176,7 +176,5 @@ def _parse_encrypted_bucket_records(sealed: bytes) -> tuple[_SealedBucketRecord,
 def _build_associated_data(generation: int, name: str) -> bytes:
     """Return the associated data for encrypting a bucket record: the encryption key's version and the bucket name."""
     return (
-        _FORMAT_BYTE_BEFORE_KEY_ROTATION
-        if generation == 1
-        else _FORMAT_BYTE_AFTER_KEY_ROTATION + generation.to_bytes(4, "big")
+        _SINGLE_KEY_RECORD_FORMAT if generation == 1 else _MULTI_KEY_RECORD_FORMAT + generation.to_bytes(4, "big")
     ) + name.encode()

@@ -14,7 +14,7 @@ MAX_USER_METADATA_BYTES: Final = 2_048
 TAGGING_HEADER: Final = "x-amz-tagging"
 _OBJECT_LOCK_PREFIX: Final = "x-amz-object-lock-"
 _USER_METADATA_PREFIX: Final = "x-amz-meta-"
-_PERSISTENT_HEADERS: Final = (
+_HEADERS_STORED_WITH_OBJECT: Final = (
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -78,7 +78,7 @@ def is_persistent_header(header: str) -> bool:
     An object's authentication tag may cover only such headers. If the store dropped a covered header, the object would
     fail verification and be unreadable.
     """
-    return header in _PERSISTENT_HEADERS or header.startswith(_USER_METADATA_PREFIX)
+    return header in _HEADERS_STORED_WITH_OBJECT or header.startswith(_USER_METADATA_PREFIX)
 
 
 def select_persistent_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -88,7 +88,7 @@ def select_persistent_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value
         for name, value in lowered.items()
-        if name.startswith(_PERSISTENT_HEADERS) and name != ENVELOPE_HEADER
+        if name.startswith(_HEADERS_STORED_WITH_OBJECT) and name != ENVELOPE_HEADER
     }
 
 

@@ -170,7 +170,9 @@ def _check_storage_class(name: str) -> None:
         raise ServiceError("InvalidStorageClass", "The storage class you specified is not valid")
 
 
-def merge_query_headers(headers: Mapping[str, str], query_headers: Iterable[tuple[str, str]]) -> dict[str, str]:
+def add_headers_from_query_string(
+    headers: Mapping[str, str], query_headers: Iterable[tuple[str, str]]
+) -> dict[str, str]:
     """Return a request's headers together with those in its query string.
 
     Raises ServiceError InvalidArgument if two values conflict, or if a name or value is not valid in a header.

@@ -15,7 +15,7 @@ from keystead.errors import ServiceError
 
 _SIZE_FILTER_ELEMENTS: Final = ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
 _MAX_RULE_ID_CHARACTERS: Final = 255
-_XPATHS_OF_DAYS_UNTIL_DELETION: Final = (
+_EXPIRATION_DAYS_XPATHS: Final = (
     "{*}Expiration/{*}Days",
     "{*}NoncurrentVersionExpiration/{*}NoncurrentDays",
     "{*}AbortIncompleteMultipartUpload/{*}DaysAfterInitiation",
@@ -51,7 +51,7 @@ def check_lifecycle_rules(document: bytes) -> None:
         seen.add(rule_id)
         if status not in ("Enabled", "Disabled"):
             raise ServiceError("MalformedXML", "The Status of each lifecycle rule must be Enabled or Disabled.")
-        for days in [element for path in _XPATHS_OF_DAYS_UNTIL_DELETION for element in rule.iterfind(path)]:
+        for days in [element for path in _EXPIRATION_DAYS_XPATHS for element in rule.iterfind(path)]:
             if _POSITIVE_INTEGER_PATTERN.fullmatch(days.text or "") is None:
                 raise ServiceError("InvalidArgument", f"{get_local_name(days)} in a rule must be a positive integer.")
 

@@ -18,7 +18,7 @@ object to any caller, as Amazon S3 documents.
 """
 
 
-def find_required_object(request: ObjectRequest) -> ObjectName | None:
+def get_object_that_must_exist(request: ObjectRequest) -> ObjectName | None:
     """Return the object that must exist for this request to succeed; None if the request needs no existing object."""
     if request.source is not None:
         return request.source

@@ -11,8 +11,8 @@ from keystead.core.objects.headers import (
     AMZ_HEADER_PREFIX,
     COPY_SOURCE_HEADER,
     KMS_KEY_HEADER,
+    add_headers_from_query_string,
     check_headers,
-    merge_query_headers,
 )
 from keystead.core.objects.operations import ObjectOperation, Scope, find_operation
 from keystead.errors import ServiceError
@@ -73,7 +73,9 @@ def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[st
     bucket, key = parse_bucket_and_key(path, headers.get("host", ""), domain)
     query_values = parse_query(query)
     parameters = {name: value for name, value in query_values.items() if not name.lower().startswith(AMZ_HEADER_PREFIX)}
-    headers = merge_query_headers(headers, [pair for pair in query_values.items() if pair[0] not in parameters])
+    headers = add_headers_from_query_string(
+        headers, [pair for pair in query_values.items() if pair[0] not in parameters]
+    )
     source = headers.get(COPY_SOURCE_HEADER)
     scope: Scope = "object" if key else "bucket" if bucket else "service"
     operation = find_operation(scope, method, parameters, has_source=source is not None)

@@ -87,7 +87,7 @@ class AuthorizationCache:
         keys the policies read, and their values.
         """
         keys_read = self._requests.get(authorization) or _ConditionKeyDependencies(() for _ in request_context)
-        if not keys_read.covers(request_context):
+        if not keys_read.includes_all_keys_read(request_context):
             keys_read = keys_read.merge(request_context)
         self._requests.put(authorization, keys_read, _estimate_size(authorization))
         if keys_read.any_read:
@@ -105,7 +105,7 @@ class _ConditionKeyDependencies:
         self.names: Final = tuple([tuple(keys) for keys in names])
         self.any_read: Final = any(self.names)
 
-    def covers(self, request_context: Sequence[RequestContext]) -> bool:
+    def includes_all_keys_read(self, request_context: Sequence[RequestContext]) -> bool:
         return all(
             context.keys_read.issubset(names) for context, names in zip(request_context, self.names, strict=True)
         )

@@ -5,12 +5,12 @@ from typing import Final, TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.operations.access.grant_index import BYTES_OF_GRANTS_PER_COST_UNIT, GrantIndex
+from keystead.core.operations.access.grant_index import GRANT_BYTES_DECODED_PER_CPU_STEP, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache
 from keystead.core.operations.conditions import (
     format_boolean,
-    get_domain_conditions,
     get_key_conditions,
+    get_module_and_operator_conditions,
     get_recipient_conditions,
     get_signer_conditions,
 )
@@ -113,7 +113,7 @@ class PolicyAuthorizer:
 
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Count policy evaluation steps against the account's rate limit; raises ThrottlingException above it."""
-        self._run_throttled(context, lambda budget: budget.spend(steps))
+        self._evaluate_with_rate_limit(context, lambda budget: budget.spend(steps))
 
     def authorize_grant_retirement(
         self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId
@@ -123,7 +123,7 @@ class PolicyAuthorizer:
         request = _build_evaluation_request(context, access, caller, _build_request_context(context, access, caller))
         caller_match, identity = match_retiring_principal(grant, caller, issuer), self._get_attached_policies(context)
         require_allowed(
-            self._run_throttled(
+            self._evaluate_with_rate_limit(
                 context, lambda budget: evaluate_grant_retirement(request, caller_match, identity, budget)
             ),
             request,
@@ -138,7 +138,9 @@ class PolicyAuthorizer:
             ServiceError: LimitExceededException if it is too long; MalformedPolicyDocumentException if it is invalid,
                 names a principal that does not exist, or would lock the caller out and the check is not bypassed.
         """
-        compiled = self._run_throttled(context, lambda budget: compile_policy(parse_policy(policy, budget=budget)))
+        compiled = self._evaluate_with_rate_limit(
+            context, lambda budget: compile_policy(parse_policy(policy, budget=budget))
+        )
         require_existing_principals(compiled, context.claims.existing_principals)
         if not bypass_lockout_check:
             caller = _get_caller(context)
@@ -146,11 +148,13 @@ class PolicyAuthorizer:
                 _build_evaluation_request(context, access, caller, _build_request_context(context, access, caller)),
                 self._get_attached_policies(context),
             )
-            self._run_throttled(context, lambda budget: check_policy_lockout(request, compiled, identity, budget))
+            self._evaluate_with_rate_limit(
+                context, lambda budget: check_policy_lockout(request, compiled, identity, budget)
+            )
         stored = replace_arns_by_ids(policy, PolicyKind.KEY, context.claims.existing_principals, context.account)
         return ValidatedPolicy(stored, find_required_request_signers(compiled))
 
-    def _run_throttled(self, context: OperationContext, work: Callable[[PolicyEvaluationBudget], T]) -> T:
+    def _evaluate_with_rate_limit(self, context: OperationContext, work: Callable[[PolicyEvaluationBudget], T]) -> T:
         return self._throttle.run(context.claims.account, context.now, work)
 
     def _evaluate(
@@ -161,7 +165,9 @@ class PolicyAuthorizer:
         grants: tuple[Grant, ...] = (),
     ) -> None:
         identity = self._get_attached_policies(context)
-        decision = self._run_throttled(context, lambda budget: evaluate(request, policy, identity, grants, budget))
+        decision = self._evaluate_with_rate_limit(
+            context, lambda budget: evaluate(request, policy, identity, grants, budget)
+        )
         require_allowed(decision, request)
 
     def _get_attached_policies(self, context: OperationContext) -> AttachedPolicies:
@@ -198,7 +204,9 @@ class PolicyAuthorizer:
     def _try_compile(self, encoded: str | bytes, kind: PolicyKind, context: OperationContext) -> CompiledPolicy | None:
         """Return the compiled policy, or None if it is malformed; may raise ThrottlingException."""
         try:
-            return self._run_throttled(context, lambda budget: compile_policy(parse_policy(encoded, kind, budget)))
+            return self._evaluate_with_rate_limit(
+                context, lambda budget: compile_policy(parse_policy(encoded, kind, budget))
+            )
         except ServiceError as error:
             if error.code == "ThrottlingException":
                 raise
@@ -208,13 +216,13 @@ class PolicyAuthorizer:
         encoded = key.get_attachment(GRANTS_ATTACHMENT)
         cached = self._grants.get(key.metadata.grants)
         if cached is None:
-            cached = self._run_throttled(context, lambda budget: _build_grant_index(encoded, budget))
+            cached = self._evaluate_with_rate_limit(context, lambda budget: _build_grant_index(encoded, budget))
             self._grants.put(key.metadata.grants, cached, len(encoded))
         return cached
 
 
 def _build_grant_index(encoded: bytes, budget: PolicyEvaluationBudget) -> GrantIndex:
-    budget.spend(len(encoded) // BYTES_OF_GRANTS_PER_COST_UNIT)
+    budget.spend(len(encoded) // GRANT_BYTES_DECODED_PER_CPU_STEP)
     return GrantIndex(encoded)
 
 
@@ -231,8 +239,8 @@ def _build_request_context(context: OperationContext, access: ActionOnResource, 
         lambda: {
             "aws:requestedregion": context.region,
             **get_principal_conditions(caller),
-            "aws:viaawsservice": format_boolean(context.claims.is_made_via_service),
-            **get_domain_conditions(context.domain),
+            "aws:viaawsservice": format_boolean(context.claims.is_request_on_callers_behalf),
+            **get_module_and_operator_conditions(context.domain),
             **get_signer_conditions(context.claims.signed),
         },
         lambda: get_time_conditions(context.now),

@@ -95,7 +95,7 @@ def get_key_conditions(key: VerifiedKeyRecord | None) -> ConditionKeys:
     )
 
 
-def get_domain_conditions(domain: DomainState) -> ConditionKeys:
+def get_module_and_operator_conditions(domain: DomainState) -> ConditionKeys:
     """Return the values of the condition keys ``keystead:ModuleAttributes`` and ``keystead:OperatorAttributes``.
 
     They list the labels, such as ``place=frankfurt``, that all security modules and all operators of the domain must
@@ -271,7 +271,7 @@ def get_primary_region_conditions(inputs: ConditionInputs[shapes.UpdatePrimaryRe
 def get_create_grant_conditions(inputs: ConditionInputs[shapes.CreateGrantRequest]) -> ConditionKeys:
     """Return the condition keys of CreateGrant."""
     request = inputs.request
-    values: ConditionKeys = {"kms:grantoperations": tuple(request.operations)} | get_aws_resource_grant_conditions()
+    values: ConditionKeys = {"kms:grantoperations": tuple(request.operations)} | get_conditions_for_all_grants()
     if request.grantee_principal is not None:
         values["kms:granteeprincipal"] = request.grantee_principal
     if request.retiring_principal is not None:
@@ -286,10 +286,10 @@ def get_create_grant_conditions(inputs: ConditionInputs[shapes.CreateGrantReques
 
 def get_grant_management_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
     """Return the condition keys, with their values, that policies can test in ListGrants and RevokeGrant."""
-    return get_aws_resource_grant_conditions()
+    return get_conditions_for_all_grants()
 
 
-def get_aws_resource_grant_conditions() -> ConditionKeys:
+def get_conditions_for_all_grants() -> ConditionKeys:
     """Return ``kms:GrantIsForAWSResource``, which is always false because no AWS service calls Keystead."""
     return {"kms:grantisforawsresource": format_boolean(value=False)}
 
@@ -299,12 +299,12 @@ def get_policy_name_conditions(name: str | None = None) -> ConditionKeys:
     return {"kms:policyname": name or DEFAULT_POLICY_NAME}
 
 
-def get_condition_keys_for_reading_policy(inputs: ConditionInputs[shapes.GetKeyPolicyRequest]) -> ConditionKeys:
+def get_conditions_for_get_key_policy(inputs: ConditionInputs[shapes.GetKeyPolicyRequest]) -> ConditionKeys:
     """Return the condition keys of GetKeyPolicy."""
     return get_policy_name_conditions(inputs.request.policy_name)
 
 
-def get_condition_keys_for_setting_policy(inputs: ConditionInputs[shapes.PutKeyPolicyRequest]) -> ConditionKeys:
+def get_conditions_for_put_key_policy(inputs: ConditionInputs[shapes.PutKeyPolicyRequest]) -> ConditionKeys:
     """Return the condition keys of PutKeyPolicy."""
     request = inputs.request
     bypass = format_boolean(request.bypass_policy_lockout_safety_check)
@@ -347,11 +347,11 @@ def get_suspend_key_conditions(inputs: ConditionInputs[SuspendKeyRequest]) -> Co
     return {"keystead:publickeydigest": sha256(inputs.request.public_key).hex()}
 
 
-def get_condition_keys_for_tagging(inputs: ConditionInputs[shapes.TagResourceRequest]) -> ConditionKeys:
+def get_conditions_for_tag_resource(inputs: ConditionInputs[shapes.TagResourceRequest]) -> ConditionKeys:
     """Return the condition keys of TagResource."""
     return get_request_tag_conditions(inputs.request.tags)
 
 
-def get_condition_keys_for_untagging(inputs: ConditionInputs[shapes.UntagResourceRequest]) -> ConditionKeys:
+def get_conditions_for_untag_resource(inputs: ConditionInputs[shapes.UntagResourceRequest]) -> ConditionKeys:
     """Return the condition keys of UntagResource."""
     return get_tag_key_conditions(inputs.request.tag_keys)

@@ -24,7 +24,7 @@ from keystead.core.keys.vault import Vault
 from keystead.core.operations.key_store_port import CustomKeyStoreClient, UnconfiguredKeyStoreClient
 from keystead.core.operations.lookup import Lookup
 from keystead.core.operations.quotas import build_throttling_error
-from keystead.core.operations.recipients import AttestedRecipient, RecipientVerifier, UnconfiguredAttestationVerifier
+from keystead.core.operations.recipients import AttestedRecipient, RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.operations.required_permissions import RequiredPermissions
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.grants import Grant, NewGrant
@@ -47,13 +47,13 @@ EventPermitIssuer: TypeAlias = Callable[[EventPageRequest | CountQuery, int], by
 """Returns a module's permit to read or count events until a time, in milliseconds since the Unix epoch."""
 ConstraintInputs: TypeAlias = tuple[Mapping[str, str], NewGrant | None]
 """The values that grant constraints test: the encryption context and, for ``kms:CreateGrant``, the new grant."""
-DEFAULT_KEY_UPDATE_LIMIT: Final = 256
+MAX_RECENT_UPDATES_PER_KEY: Final = 256
 """Limit on the changes to one key within the time for which an authenticated request stays valid. The key's metadata
 must remember each of these requests to prevent replay.
 """
-KEY_UPDATE_LIMIT_WHEN_REVOKING_GRANT: Final = 384
+MAX_RECENT_UPDATES_TO_REVOKE_GRANT: Final = 384
 """A higher limit for RevokeGrant, so that an attacker cannot block it by creating grants."""
-KEY_UPDATE_LIMIT_WHEN_RESTRICTING_KEY: Final = 512
+MAX_RECENT_UPDATES_TO_LOCK_DOWN_KEY: Final = 512
 """The highest limit, for operations that restrict a key, so that less privileged callers cannot block them."""
 _OPERATIONS_THAT_SHRED_OR_SUSPEND: Final = (
     END_KEY_MATERIAL_OPERATION,
@@ -61,7 +61,7 @@ _OPERATIONS_THAT_SHRED_OR_SUSPEND: Final = (
     SHRED_KEY_OPERATION,
     SUSPEND_KEY_OPERATION,
 )
-_KEY_UPDATE_LIMIT_BY_OPERATION: Final = {"RevokeGrant": KEY_UPDATE_LIMIT_WHEN_REVOKING_GRANT} | dict.fromkeys(
+_MAX_RECENT_UPDATES_BY_OPERATION: Final = {"RevokeGrant": MAX_RECENT_UPDATES_TO_REVOKE_GRANT} | dict.fromkeys(
     (
         "DeleteImportedKeyMaterial",
         "DisableKey",
@@ -69,7 +69,7 @@ _KEY_UPDATE_LIMIT_BY_OPERATION: Final = {"RevokeGrant": KEY_UPDATE_LIMIT_WHEN_RE
         "ScheduleKeyDeletion",
         *_OPERATIONS_THAT_SHRED_OR_SUSPEND,
     ),
-    KEY_UPDATE_LIMIT_WHEN_RESTRICTING_KEY,
+    MAX_RECENT_UPDATES_TO_LOCK_DOWN_KEY,
 )
 
 
@@ -166,7 +166,7 @@ class Authorizer(Protocol):
         """
 
 
-class BatchTimeSlice(msgspec.Struct, frozen=True, gc=False):
+class TimeSliceForBatchRequest(msgspec.Struct, frozen=True, gc=False):
     """The part of a batch that a module runs before it pauses the batch to serve other requests."""
 
     begin: int = 0
@@ -175,7 +175,7 @@ class BatchTimeSlice(msgspec.Struct, frozen=True, gc=False):
     """Returns whether the time for this part, multiplied by the argument, has run out."""
 
 
-UNLIMITED_TIME_SLICE: Final = BatchTimeSlice()
+UNLIMITED_TIME_SLICE: Final = TimeSliceForBatchRequest()
 
 
 class AuditDataForBatchItems(msgspec.Struct, frozen=True, gc=False):
@@ -201,7 +201,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     replication: ReplicationMessenger
     names: tuple[AliasName, ...] = ()
     """The alias names of a page of aliases, in the order of its keys."""
-    attestation: RecipientVerifier = UnconfiguredAttestationVerifier()
+    attestation: RecipientVerifier = RejectAllAttestationVerifier()
     recipient: AttestedRecipient | None = None
     """The attested recipient of the secret in the response; None if the secret goes to the caller."""
     key_stores: CustomKeyStoreClient = UnconfiguredKeyStoreClient()
@@ -211,7 +211,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     """
     replication_message: bytes = b""
     """The other region's message about this request; empty in the first round."""
-    part: BatchTimeSlice = UNLIMITED_TIME_SLICE
+    part: TimeSliceForBatchRequest = UNLIMITED_TIME_SLICE
     permit_events: EventPermitIssuer = lambda _page, _expires: b""
 
     @property
@@ -256,7 +256,7 @@ def build_record_after_change(
     else:
         record = KeyRecord(before.sealed, dict(before.tokens), dict(before.attachments))
     record = apply_key_change(record, changed)
-    return verify_key_record(context.vault.open_metadata(record.head), record)
+    return verify_key_record(context.vault.decrypt_metadata(record.head), record)
 
 
 def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
@@ -314,6 +314,6 @@ def add_replay_protection_entry(
             "An identical request that was signed in the same second has already changed the key. "
             "Sign your request again and retry.",
         )
-    if len(live) >= _KEY_UPDATE_LIMIT_BY_OPERATION.get(context.claims.action, DEFAULT_KEY_UPDATE_LIMIT):
+    if len(live) >= _MAX_RECENT_UPDATES_BY_OPERATION.get(context.claims.action, MAX_RECENT_UPDATES_PER_KEY):
         raise build_throttling_error()
     return (*live, entry)

@@ -93,12 +93,14 @@ class UnconfiguredKeyStoreClient:
                 raise build_key_unavailable_error(action.resource)
             case "manage":
                 request = decode_request(context.claims.action, action.content())
-                return KeyStoreResult(b"", encode_response_body(_respond_without_key_stores(action.account, request)))
+                return KeyStoreResult(
+                    b"", encode_response_body(_respond_that_no_key_stores_exist(action.account, request))
+                )
             case _:
                 raise build_store_not_found_error(action.store)
 
 
-def _respond_without_key_stores(account: str, request: Shape) -> Shape:
+def _respond_that_no_key_stores_exist(account: str, request: Shape) -> Shape:
     """Return the response to a key store operation when no key stores exist; raises ServiceError."""
     match request:
         case DescribeCustomKeyStoresRequest():

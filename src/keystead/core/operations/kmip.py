@@ -44,7 +44,7 @@ from keystead.core.operations.context import (
 from keystead.core.operations.lifecycle.creation import derive_key_id
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.states import schedule_key_deletion
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KmipObjectsPage
+from keystead.core.operations.lookup import KeyLookup, KmipObjectsPage, LookupOfRequiredKeys
 from keystead.core.operations.paging import decode_marker, encode_marker
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.operations.references import AliasReference, KeyReference, parse_key_id_reference
@@ -52,13 +52,13 @@ from keystead.core.operations.required_permissions import RequiredPermission, Re
 from keystead.core.policy.key_policy import build_default_policy
 from keystead.core.protocols.aws_json import kmip, shapes
 from keystead.core.protocols.proof import Claims
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, ServiceEncryptionContext
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, ForwardedEncryptionContext
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import wipe
 
-_OBJECT_VALUE_ENCRYPTION_CONTEXT: Final = ServiceEncryptionContext({"kmip": "value"})
+_OBJECT_VALUE_ENCRYPTION_CONTEXT: Final = ForwardedEncryptionContext({"kmip": "value"})
 """The encryption context of KMIP object values.
 
 An ordinary Decrypt request cannot decrypt a value, because ``check_key_usage_and_algorithm`` rejects keys that protect
@@ -85,18 +85,20 @@ def check_authentication_method(claims: Claims) -> None:
         raise ServiceError("AccessDeniedException", f"Only the KMIP service can call {claims.action}.")
 
 
-def get_create_permissions(request: kmip.CreateKmipObjectsRequest) -> RequiredPermissions:
+def get_permissions_for_object_creation(request: kmip.CreateKmipObjectsRequest) -> RequiredPermissions:
     """Return ``kms:CreateKey``, plus ``keystead:CreateKmipObjects`` if the request names the objects' owner."""
     create = RequiredPermission("kms:CreateKey")
     return (create,) if request.owner is None else (create, RequiredPermission("keystead:CreateKmipObjects"))
 
 
-def get_create_conditions(_inputs: object) -> conditions.ConditionKeys:
+def get_conditions_for_object_creation(_inputs: object) -> conditions.ConditionKeys:
     """Return the condition keys for creating a KMIP object: those of CreateKey with default parameters."""
     return conditions.get_new_key_attribute_conditions(shapes.CreateKeyRequest())
 
 
-def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectRequest]) -> conditions.ConditionKeys:
+def get_conditions_for_object_destruction(
+    inputs: conditions.ConditionInputs[kmip.KmipObjectRequest],
+) -> conditions.ConditionKeys:
     """Return the condition keys for destroying a KMIP object.
 
     Destroying an object schedules the deletion of its KMS key. The condition keys are therefore those of a
@@ -108,9 +110,9 @@ def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectReq
     )
 
 
-def identify_kmip_object_to_describe(
+def identify_key_of_kmip_object(
     request: kmip.DescribeKmipObjectRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Identify the KMS key for a DescribeKmipObject request, either by key ID or by the object's owner and name."""
     reference: KeyReference
     if request.key_id is not None and request.owner is None and request.name is None:
@@ -122,7 +124,7 @@ def identify_kmip_object_to_describe(
         raise build_validation_error("Specify either KeyId, or Owner and Name")
     # Include the key material although it is not needed here. GetKmipObject usually follows and needs it, and hits the
     # module's cache only if it sends an identical record.
-    return KeysThatMustExist((KeyLookup(reference, "newest"),))
+    return LookupOfRequiredKeys((KeyLookup(reference, "newest"),))
 
 
 def select_page_of_kmip_objects(

@@ -14,7 +14,7 @@ from keystead.core.operations.access.grant_index import load_grants, normalize_g
 from keystead.core.operations.access.grant_tokens import is_grant_id
 from keystead.core.operations.access.grants import build_grant_entry, require_principal_arn
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, KeysThatMustExist, RetirableGrantsPage
+from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, LookupOfRequiredKeys, RetirableGrantsPage
 from keystead.core.operations.paging import decode_marker, encode_marker, get_page_size, paginate
 from keystead.core.operations.references import parse_key_id_reference, require_alias
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
@@ -23,14 +23,14 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn, is_alias_name, is_key_id
 
 KEY_OWNER_SELF: Final = "SELF"
-KEYS_PER_RETIRABLE_GRANTS_PAGE: Final = 12
+MAX_KEYS_TO_SCAN_FOR_GRANTS: Final = 12
 """Keys per page of ListRetirableGrants; few enough that all their grants fit into one message to a module."""
 _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 
 
 def select_page_of_keys(
     request: shapes.ListKeysRequest, account: AccountId, region: Region
-) -> KeysThatMustExist | KeysPage:
+) -> LookupOfRequiredKeys | KeysPage:
     """Build the query for one page of ListKeys.
 
     No keys are loaded if the request asks only for keys that other accounts own.
@@ -40,17 +40,17 @@ def select_page_of_keys(
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
     if request.resource_owners is not None and KEY_OWNER_SELF not in request.resource_owners:
-        return KeysThatMustExist()
+        return LookupOfRequiredKeys()
     return KeysPage(account, region, KeyId(after), limit)
 
 
 def select_page_of_aliases(
     request: shapes.ListAliasesRequest, account: AccountId, region: Region
-) -> KeysThatMustExist | AliasesPage:
+) -> LookupOfRequiredKeys | AliasesPage:
     """Build the query for ListAliases: for one key if the request has a KeyId, else for a page of all aliases."""
     limit = get_page_size("ListAliases", request.limit)
     if request.key_id is not None:
-        return KeysThatMustExist((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return LookupOfRequiredKeys((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     after = decode_marker("ListAliases", request.marker)
     if after and not is_alias_name(after):
         raise ServiceError("InvalidMarkerException")
@@ -113,10 +113,10 @@ def select_keys_with_retirable_grants(
     principal = _get_retiring_principal(request)
     get_page_size(_LIST_RETIRABLE_GRANTS, request.limit)
     start, _ = _parse_key_and_grant_from_marker(request)
-    return RetirableGrantsPage(region, normalize_grant_principal(principal), start, KEYS_PER_RETIRABLE_GRANTS_PAGE)
+    return RetirableGrantsPage(region, normalize_grant_principal(principal), start, MAX_KEYS_TO_SCAN_FOR_GRANTS)
 
 
-def get_permission_to_list_retirable_grants(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
+def get_permissions_needed_to_list_grants(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
     """Return the required permission, whose resource is the retiring principal. Only identity policies apply."""
     return (RequiredPermission(f"kms:{_LIST_RETIRABLE_GRANTS}", resource=request.retiring_principal or "*"),)
 
@@ -132,7 +132,7 @@ def list_retirable_grants(
     _require_same_account(context, _get_retiring_principal(request), name)
     name = context.claims.existing_principals.get(name, name)
     limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_key_and_grant_from_marker(request)
-    grants_by_key = _load_grants_until_throttled(context, keys[:KEYS_PER_RETIRABLE_GRANTS_PAGE])
+    grants_by_key = _load_grants_until_throttled(context, keys[:MAX_KEYS_TO_SCAN_FOR_GRANTS])
     found = [
         (metadata, grant)
         for metadata, grants in grants_by_key

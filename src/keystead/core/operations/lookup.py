@@ -8,7 +8,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord, VerifiedKeyRecord
 from keystead.core.operations.references import (
     AliasReference,
@@ -32,11 +32,11 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
     reference: KeyReference
     token: TokenSelector
 
-    def is_satisfied_by(self, record: KeyRecord) -> bool:
+    def is_requested_version_in(self, record: KeyRecord) -> bool:
         """Whether the record contains the requested version's key material. If it does not, it may be stale."""
         return not isinstance(self.token, int) or self.token in record.tokens
 
-    def trim_record(self, record: KeyRecord) -> KeyRecord:
+    def omit_unneeded_key_versions(self, record: KeyRecord) -> KeyRecord:
         """Return the record with only those versions of the encrypted key material that the request needs."""
         tokens = self._select_needed_key_versions(record.tokens)
         return record if tokens is record.tokens else KeyRecord(record.head, tokens, record.attachments)
@@ -51,16 +51,18 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
                 return {max(tokens): tokens[max(tokens)]} if len(tokens) > 1 else tokens
             case "pending":
                 return (
-                    {PENDING_VERSION_NUMBER: tokens[PENDING_VERSION_NUMBER]} if PENDING_VERSION_NUMBER in tokens else {}
+                    {PENDING_KEY_VERSION_NUMBER: tokens[PENDING_KEY_VERSION_NUMBER]}
+                    if PENDING_KEY_VERSION_NUMBER in tokens
+                    else {}
                 )
             case number:
                 held = (
-                    number if number in tokens else PENDING_VERSION_NUMBER
+                    number if number in tokens else PENDING_KEY_VERSION_NUMBER
                 )  # still pending here, but in use in another region
                 return {held: tokens[held]} if held in tokens else {}
 
 
-class KeysThatMustExist(msgspec.Struct, frozen=True, gc=False):
+class LookupOfRequiredKeys(msgspec.Struct, frozen=True, gc=False):
     """A lookup of keys that must all exist, in this order. Empty for operations that need no key."""
 
     lookups: tuple[KeyLookup, ...] = ()
@@ -74,7 +76,7 @@ class KeysThatMustExist(msgspec.Struct, frozen=True, gc=False):
         return sorted(enumerate(self.lookups), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
-class KeysToLoadIfPresent(msgspec.Struct, frozen=True, gc=False):
+class LookupOfOptionalKeys(msgspec.Struct, frozen=True, gc=False):
     """A lookup that returns those of these keys that exist, in order.
 
     A missing key fails only the batch items that need it.
@@ -83,7 +85,7 @@ class KeysToLoadIfPresent(msgspec.Struct, frozen=True, gc=False):
     lookups: tuple[KeyLookup, ...]
 
 
-class KeyToLoadIfPresent(msgspec.Struct, frozen=True, gc=False):
+class LookupOfOptionalKey(msgspec.Struct, frozen=True, gc=False):
     """A lookup of one key in any state, without tokens. It returns no record if the id or alias does not exist."""
 
     reference: KeyIdReference | AliasReference
@@ -159,9 +161,9 @@ class RetirableGrantsPage(msgspec.Struct, frozen=True, gc=False):
 
 
 Lookup: TypeAlias = (
-    KeysThatMustExist
-    | KeysToLoadIfPresent
-    | KeyToLoadIfPresent
+    LookupOfRequiredKeys
+    | LookupOfOptionalKeys
+    | LookupOfOptionalKey
     | KeysPage
     | AliasesPage
     | RetirableGrantsPage
@@ -180,16 +182,16 @@ def verify_records_match_request(
     Raises:
         RecordError: a wrong key, a wrong order, or a wrong number of keys.
     """
-    if isinstance(lookup, KeysThatMustExist):
+    if isinstance(lookup, LookupOfRequiredKeys):
         if len(lookup.lookups) != len(keys):
             raise RecordError("the number of records does not match the number of keys in the request")
         for key_lookup, key in zip(lookup.lookups, keys, strict=True):
             verify_key_is_the_requested_one(key_lookup.reference, key)
-    elif isinstance(lookup, KeysToLoadIfPresent):
+    elif isinstance(lookup, LookupOfOptionalKeys):
         _reject_unrequested_records(lookup, keys)
-    elif isinstance(lookup, KeyToLoadIfPresent):
+    elif isinstance(lookup, LookupOfOptionalKey):
         verify_records_match_request(
-            KeysThatMustExist((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names
+            LookupOfRequiredKeys((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names
         )
     else:
         _verify_page_of_records(lookup, keys, names)
@@ -202,7 +204,7 @@ def _verify_page_of_records(
 ) -> None:
     match lookup:
         case KeysPage():
-            _verify_page(lookup, keys, [key.metadata.key_id for key in keys])
+            _verify_owner_and_order_of_keys(lookup, keys, [key.metadata.key_id for key in keys])
         case SearchPage():
             _verify_search_page(lookup, keys, names)
         case RetirableGrantsPage():
@@ -211,7 +213,7 @@ def _verify_page_of_records(
             _verify_aliases(lookup, keys, names)
 
 
-def _reject_unrequested_records(lookup: KeysToLoadIfPresent, keys: tuple[VerifiedKeyRecord, ...]) -> None:
+def _reject_unrequested_records(lookup: LookupOfOptionalKeys, keys: tuple[VerifiedKeyRecord, ...]) -> None:
     rest = iter(keys)
     key, has_moved = next(rest, None), False
     for key_lookup in lookup.lookups:
@@ -226,19 +228,19 @@ def _reject_unrequested_records(lookup: KeysToLoadIfPresent, keys: tuple[Verifie
 def _verify_aliases(page: AliasesPage, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:
     if len(names) != len(keys):
         raise RecordError("the front end did not send exactly one key record for each listed alias")
-    _verify_page(page, keys, names)
+    _verify_owner_and_order_of_keys(page, keys, names)
     for name, key in zip(names, keys, strict=True):
         verify_key_is_the_requested_one(AliasReference(page.account, page.region, name), key)
 
 
 def _verify_search_page(page: SearchPage, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:
     order = [key.metadata.key_id for key in keys]
-    _verify_page(page, keys, order)
+    _verify_owner_and_order_of_keys(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
         raise RecordError("the front end sent an invalid position for the next page of the key search")
 
 
-def _verify_page(
+def _verify_owner_and_order_of_keys(
     page: KeysPage | AliasesPage | SearchPage,
     keys: tuple[VerifiedKeyRecord, ...],
     order: list[KeyId] | tuple[AliasName, ...],

@@ -24,7 +24,7 @@ from keystead.core.keys.states import (
     RejectingStates,
     check_key_state,
     is_deleted_or_shredded,
-    is_state_determined_by_metadata,
+    key_state_depends_only_on_metadata,
 )
 from keystead.core.operations.access.grant_tokens import validate_grant_tokens
 from keystead.core.operations.conditions import ConditionBuilder, ConditionInputs, ConditionKeys, get_empty_conditions
@@ -38,7 +38,7 @@ from keystead.core.operations.context import (
 from keystead.core.operations.grant_constraints import get_encryption_context, get_requested_grant
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.operations.lifecycle.last_usage import USAGE_TRACKED_OPERATIONS, record_last_use
-from keystead.core.operations.lookup import KeysThatMustExist, Lookup, verify_records_match_request
+from keystead.core.operations.lookup import Lookup, LookupOfRequiredKeys, verify_records_match_request
 from keystead.core.operations.preconditions import build_dry_run_error
 from keystead.core.operations.quotas import QuotaSelector
 from keystead.core.operations.recipients import verify_recipient
@@ -49,7 +49,7 @@ from keystead.core.operations.references import (
     is_in_account,
 )
 from keystead.core.operations.required_permissions import PermissionsGetter, RequiredPermission
-from keystead.core.operations.signers import require_signature, require_signed_after_alias_update
+from keystead.core.operations.signers import reject_signature_older_than_alias, require_signature
 from keystead.core.policy.decision import AccessDenied, build_unknown_resource_error
 from keystead.core.policy.named_principals import PrincipalRenamer
 from keystead.core.policy.request import RequestContext
@@ -178,7 +178,7 @@ class Operation:
         """
         actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
         lookup = self.lookup(request, AccountId(caller.account), caller.target_region)
-        if isinstance(lookup, KeysThatMustExist):
+        if isinstance(lookup, LookupOfRequiredKeys):
             foreign = [
                 actions[index]
                 for index, key_lookup in enumerate(lookup.lookups)
@@ -258,7 +258,7 @@ def authorize_request(
         return context
     context = _authorize_uncached(operation, context, request, authorization)
     if operation.mutates and operation.states is not None:  # a composite operation may change nothing
-        require_signed_after_alias_update(context, authorization.lookup, keys)
+        reject_signature_older_than_alias(context, authorization.lookup, keys)
     return context
 
 
@@ -315,7 +315,7 @@ def _authorize_uncached(
     """
     lookup, keys = authorization.lookup, authorization.keys
     verify_records_match_request(lookup, keys, context.names)
-    if isinstance(lookup, KeysThatMustExist):
+    if isinstance(lookup, LookupOfRequiredKeys):
         _require_keys_visible_to_caller(operation, context, request, lookup, keys)
     try:
         validate_grant_tokens(request)
@@ -334,7 +334,7 @@ def _authorize_uncached(
             _require_state(operation.states, context, keys[key_index].metadata)
     if (
         request_context is not None
-        and isinstance(lookup, KeysThatMustExist)
+        and isinstance(lookup, LookupOfRequiredKeys)
         and all(_is_key_cacheable(key.metadata) for key in keys)
     ):
         context.authorizer.cache_allow_decision(authorization, request_context)
@@ -349,7 +349,7 @@ def _select_keys_needing_signature(
     Read-only operations are exempt. So are operations that consist of several steps, because each step is checked
     separately.
     """
-    return keys if operation.effect != "reading" and isinstance(lookup, KeysThatMustExist) else ()
+    return keys if operation.effect != "reading" and isinstance(lookup, LookupOfRequiredKeys) else ()
 
 
 def _is_key_cacheable(metadata: KeyMetadata) -> bool:
@@ -358,7 +358,7 @@ def _is_key_cacheable(metadata: KeyMetadata) -> bool:
     They may not if the key requires the module to verify each request's signature, or if the key's state depends on the
     time or on a custom key store.
     """
-    return not metadata.signers and is_state_determined_by_metadata(metadata)
+    return not metadata.signers and key_state_depends_only_on_metadata(metadata)
 
 
 def _authorize_all(
@@ -388,7 +388,7 @@ def _require_keys_visible_to_caller(
     operation: Operation,
     context: OperationContext,
     request: Shape,
-    lookup: KeysThatMustExist,
+    lookup: LookupOfRequiredKeys,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> None:
     """Raise a not-found error if one of the keys must be hidden from the caller.
@@ -421,7 +421,7 @@ def _require_keys_visible_to_caller(
 def _is_key_identified_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
     """Whether the request identifies the key only through its ciphertext, without a KeyId."""
     return (
-        isinstance(lookup, KeysThatMustExist)
+        isinstance(lookup, LookupOfRequiredKeys)
         and key_index is not None
         and isinstance(lookup.lookups[key_index].reference, KeyIdFromCiphertext)
     )

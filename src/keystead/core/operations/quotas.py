@@ -77,7 +77,7 @@ def select_fixed_quota(quota: str) -> QuotaSelector:
 def select_quota_by_algorithm(request: Any) -> str:  # noqa: ANN401, any request with an algorithm
     """Return the quota of the first algorithm that the request names; symmetric if it names none."""
     kind: type[Struct] = type(request)
-    for member in _list_algorithm_fields_of_request(kind):
+    for member in _get_algorithm_field_names(kind):
         if name := getattr(request, member):
             for prefix, quota in _QUOTAS_BY_ALGORITHM_PREFIX:
                 if name.startswith(prefix):
@@ -86,7 +86,7 @@ def select_quota_by_algorithm(request: Any) -> str:  # noqa: ANN401, any request
 
 
 @cache
-def _list_algorithm_fields_of_request(request: type[Struct]) -> tuple[str, ...]:
+def _get_algorithm_field_names(request: type[Struct]) -> tuple[str, ...]:
     """Return the members of a request that name algorithms."""
     return tuple(member for member in request.__struct_fields__ if member.endswith("_algorithm"))
 

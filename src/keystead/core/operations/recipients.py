@@ -33,7 +33,7 @@ class RecipientVerifier(Protocol):
         """
 
 
-class UnconfiguredAttestationVerifier:
+class RejectAllAttestationVerifier:
     """The attestation verifier of a module that has no root of trust configured."""
 
     def verify_document(self, _document: bytes, _now: int) -> AttestedRecipient:

@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 import msgspec
 
 from keystead.core.keys.attachments import KeyAlias, decode_aliases
-from keystead.core.keys.kmip import list_index_entries
+from keystead.core.keys.kmip import list_name_and_owner_index_entries
 from keystead.core.keys.record import ALIASES_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.policy.decision import PHRASE_FOR_KEY_OF_CIPHERTEXT, build_unknown_resource_error
+from keystead.core.policy.decision import ERROR_TEXT_ON_CIPHERTEXT_RESOURCE, build_unknown_resource_error
 from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import AliasMoved, RecordError, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn, is_key_id, key_arn, parse_arn
@@ -84,7 +84,7 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         return (
             metadata.account == self.account
             and metadata.region == self.region
-            and (find_alias(key, self.alias) is not None or self.alias in list_index_entries(metadata))
+            and (find_alias(key, self.alias) is not None or self.alias in list_name_and_owner_index_entries(metadata))
         )
 
 
@@ -98,7 +98,7 @@ class KeyIdFromCiphertext(msgspec.Struct, frozen=True, gc=False):
 
     def build_missing_key_error(self, caller: CallerClaims, action: str) -> ServiceError:
         """Return an access denied error for a missing key, so that callers cannot probe which keys exist."""
-        return build_unknown_resource_error(caller.principal, action, PHRASE_FOR_KEY_OF_CIPHERTEXT)
+        return build_unknown_resource_error(caller.principal, action, ERROR_TEXT_ON_CIPHERTEXT_RESOURCE)
 
     def refers_to(self, key: VerifiedKeyRecord) -> bool:
         """Whether the key ID in the ciphertext identifies the given key."""

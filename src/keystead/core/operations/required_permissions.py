@@ -6,7 +6,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from keystead.core.policy.decision import DESCRIBE_DOMAIN_ACTION
-from keystead.core.policy.request import ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD
+from keystead.core.policy.request import ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS
 from keystead.core.protocols.aws_json import shapes
 
 
@@ -29,7 +29,7 @@ PermissionsGetter: TypeAlias = Callable[[Any], RequiredPermissions]
 
 def require_permission_on_key(operation: str) -> PermissionsGetter:
     """Declare that an operation on a single key needs the permission ``kms:<operation>`` on that key."""
-    return _require_for_every_request(RequiredPermission(f"kms:{operation}", 0))
+    return _always_require_permissions(RequiredPermission(f"kms:{operation}", 0))
 
 
 def require_permission_without_resource(operation: str) -> PermissionsGetter:
@@ -37,37 +37,37 @@ def require_permission_without_resource(operation: str) -> PermissionsGetter:
 
     Only identity policies apply.
     """
-    return _require_for_every_request(RequiredPermission(f"kms:{operation}"))
+    return _always_require_permissions(RequiredPermission(f"kms:{operation}"))
 
 
-def _require_for_every_request(*permissions: RequiredPermission) -> PermissionsGetter:
+def _always_require_permissions(*permissions: RequiredPermission) -> PermissionsGetter:
     return lambda _: permissions
 
 
-get_shred_key_permissions: Final = _require_for_every_request(RequiredPermission("keystead:ShredKey", 0))
+get_shred_key_permissions: Final = _always_require_permissions(RequiredPermission("keystead:ShredKey", 0))
 """ShredKey has its own permission, which ``kms:*`` does not include (ADR 0012)."""
-get_suspend_key_permissions: Final = _require_for_every_request(RequiredPermission("keystead:SuspendKey", 0))
+get_suspend_key_permissions: Final = _always_require_permissions(RequiredPermission("keystead:SuspendKey", 0))
 """SuspendKey has its own permission, because it can destroy a key: a suspended key is lost if its owner loses the
 private key.
 """
-get_reinstate_key_permissions: Final = _require_for_every_request(RequiredPermission("keystead:ReinstateKey", 0))
-get_delete_shredding_rule_permissions: Final = _require_for_every_request(
+get_reinstate_key_permissions: Final = _always_require_permissions(RequiredPermission("keystead:ReinstateKey", 0))
+get_delete_shredding_rule_permissions: Final = _always_require_permissions(
     RequiredPermission("kms:CancelKeyDeletion", 0)
 )
 """Anyone who may cancel a deletion may also delete a shredding rule."""
-get_describe_domain_permissions: Final = _require_for_every_request(RequiredPermission(DESCRIBE_DOMAIN_ACTION))
-get_lookup_events_permissions: Final = _require_for_every_request(RequiredPermission("keystead:LookupEvents"))
-get_search_keys_permissions: Final = _require_for_every_request(RequiredPermission("keystead:SearchKeys"))
+get_describe_domain_permissions: Final = _always_require_permissions(RequiredPermission(DESCRIBE_DOMAIN_ACTION))
+get_lookup_events_permissions: Final = _always_require_permissions(RequiredPermission("keystead:LookupEvents"))
+get_search_keys_permissions: Final = _always_require_permissions(RequiredPermission("keystead:SearchKeys"))
 """SearchKeys has its own permission, because it returns details that individual key policies could deny."""
-get_composite_permissions: Final = _require_for_every_request()
+get_composite_permissions: Final = _always_require_permissions()
 """No permissions: each step of a composite operation needs its own, or the operation only evaluates policies."""
-get_retire_grant_permissions: Final = _require_for_every_request()
+get_retire_grant_permissions: Final = _always_require_permissions()
 """No permissions: the grant itself determines who may retire it."""
-get_reencrypt_permissions: Final = _require_for_every_request(
+get_reencrypt_permissions: Final = _always_require_permissions(
     RequiredPermission("kms:ReEncryptFrom", 0), RequiredPermission("kms:ReEncryptTo", 1)
 )
 
-get_reencrypt_to_permissions: Final = _require_for_every_request(RequiredPermission("kms:ReEncryptTo", 1))
+get_reencrypt_to_permissions: Final = _always_require_permissions(RequiredPermission("kms:ReEncryptTo", 1))
 """For the second step of ReKey. The first step checks the permissions on the source key."""
 
 
@@ -76,7 +76,7 @@ def get_create_key_permissions(request: shapes.CreateKeyRequest) -> RequiredPerm
     create = RequiredPermission("kms:CreateKey")
     if not request.tags:
         return (create,)
-    keys = (ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD) if request.multi_region else (ANY_KEY_WILDCARD,)
+    keys = (ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS) if request.multi_region else (ANY_KEY_WILDCARD,)
     return (create, *(RequiredPermission("kms:TagResource", new_key=key) for key in keys))
 
 

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from keystead.core.keys.metadata import MAX_SIGNERS_PER_KEY
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext, ValidatedPolicy
-from keystead.core.operations.lookup import KeysThatMustExist, Lookup
+from keystead.core.operations.lookup import Lookup, LookupOfRequiredKeys
 from keystead.core.operations.references import AliasReference, parse_key_reference, require_alias
-from keystead.core.policy.decision import PHRASE_FOR_HIDDEN_RESOURCE
+from keystead.core.policy.decision import ERROR_TEXT_ON_THIS_RESOURCE
 from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import ServiceError
 
@@ -30,14 +30,14 @@ def require_signature(context: OperationContext, keys: Iterable[VerifiedKeyRecor
             raise ServiceError(
                 "AccessDeniedException",
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
-                f"{f' on resource: {key.metadata.arn}' if is_own else PHRASE_FOR_HIDDEN_RESOURCE} "
+                f"{f' on resource: {key.metadata.arn}' if is_own else ERROR_TEXT_ON_THIS_RESOURCE} "
                 "because the key requires one "
                 "of its "
                 "signers to sign the request with AWS Signature Version 4A",
             )
 
 
-def require_signed_after_alias_update(
+def reject_signature_older_than_alias(
     context: OperationContext, lookup: Lookup, keys: Iterable[VerifiedKeyRecord]
 ) -> None:
     """Raise ThrottlingException if a request changes a key through an alias that is newer than the request's signature.
@@ -47,7 +47,7 @@ def require_signed_after_alias_update(
     the alias within the next five minutes.
     """
     signed = context.claims.signed
-    if signed is None or not isinstance(lookup, KeysThatMustExist):
+    if signed is None or not isinstance(lookup, LookupOfRequiredKeys):
         return
     for key_lookup, key in zip(lookup.lookups, keys, strict=True):
         reference = key_lookup.reference
@@ -81,7 +81,7 @@ def reject_alias_to_less_protected_key(
         )
 
 
-def validate_new_key_signers(
+def validate_request_signers_of_new_key(
     context: OperationContext, policy: ValidatedPolicy, *, bypass: bool | None
 ) -> tuple[bytes, ...]:
     """Validate and return the signers in the policy of a new key.
@@ -102,7 +102,7 @@ def validate_new_key_signers(
     return signers
 
 
-def require_same_signers(policy: ValidatedPolicy, signers: tuple[bytes, ...]) -> None:
+def reject_change_of_request_signers(policy: ValidatedPolicy, signers: tuple[bytes, ...]) -> None:
     """Raise MalformedPolicyDocumentException unless a policy names exactly the signers that the key has."""
     # The signers in the metadata never change, so a policy that named others would mislead its readers.
     if policy.signers != signers:

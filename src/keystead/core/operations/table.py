@@ -24,7 +24,7 @@ from keystead.core.operations.lifecycle import (
     suspension,
 )
 from keystead.core.operations.lifecycle import states as life_cycle
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, LookupOfRequiredKeys, TokenSelector
 from keystead.core.operations.operation import (
     BatchHandlerFactory,
     CrossRegionStep,
@@ -41,18 +41,18 @@ from keystead.core.protocols.aws_json import kmip as kmip_shapes
 from keystead.errors import ServiceError
 
 
-def _identify_no_keys(_request: object, _account: object, _region: object) -> KeysThatMustExist:
-    return KeysThatMustExist()
+def _build_empty_key_lookup(_request: object, _account: object, _region: object) -> LookupOfRequiredKeys:
+    return LookupOfRequiredKeys()
 
 
 def _look_up_by_id_or_alias(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: KeysThatMustExist(
+    return lambda request, account, region: LookupOfRequiredKeys(
         (KeyLookup(parse_key_reference(request.key_id, account, region), token),)
     )
 
 
 def _look_up_by_id(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: KeysThatMustExist(
+    return lambda request, account, region: LookupOfRequiredKeys(
         (KeyLookup(parse_key_id_reference(request.key_id, account, region), token),)
     )
 
@@ -62,7 +62,7 @@ def _define_crypto_operation(
     handler: Handler,
     condition_keys: ConditionBuilder,
     quota: quotas.QuotaSelector,
-    needs: TokenSelector = "newest",
+    versions_to_load: TokenSelector = "newest",
     repeated: BatchHandlerFactory | None = None,
 ) -> Operation:
     """Define a cryptographic operation for the table of operations.
@@ -71,7 +71,7 @@ def _define_crypto_operation(
     """
     return Operation(
         name=name,
-        lookup=_look_up_by_id_or_alias(needs),
+        lookup=_look_up_by_id_or_alias(versions_to_load),
         permissions=require_permission_on_key(name),
         conditions=condition_keys,
         handler=handler,
@@ -106,7 +106,7 @@ def _define_key_store_operation(name: str, effect: OperationEffect) -> Operation
     """Define an operation that manages custom key stores."""
     return Operation(
         name=name,
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=require_permission_without_resource(name),
         handler=key_stores.forward_to_key_store_service,
         effect=effect,
@@ -160,7 +160,7 @@ def _define_kmip_operation(
 
 _CREATE_KEY_OPERATION: Final = Operation(
     name="CreateKey",
-    lookup=_identify_no_keys,
+    lookup=_build_empty_key_lookup,
     permissions=authorization.get_create_key_permissions,
     conditions=conditions.get_create_key_conditions,
     handler=creation.create_key,
@@ -196,9 +196,9 @@ _ENCRYPT_OPERATION: Final = _define_crypto_operation(
     quotas.select_quota_by_algorithm,
     repeated=encryption.make_encrypt_handler,
 )
-_ADD_NAMED_KEY_VERSION_OPERATION: Final = _define_management_operation(
+_ADD_KEY_VERSION_OPERATION: Final = _define_management_operation(
     "RotateKeyOnDemand",
-    named_material.add_named_key_version,
+    named_material.add_key_version,
     "change",
     states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
     lookup=_look_up_by_id_or_alias("newest"),
@@ -218,7 +218,7 @@ _REKEY_OPERATION: Final = Operation(
         rekeying.rekey,
         Operation(
             name="ReEncrypt",
-            lookup=rekeying.identify_source_key_to_authorize,
+            lookup=rekeying.identify_key_for_permission_check,
             permissions=rekeying.get_permissions_needed_on_source_key,
             conditions=rekeying.get_condition_keys_for_source_key,
             handler=lambda *_: OperationResult(None),
@@ -377,7 +377,7 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name="GenerateRandom",
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=require_permission_without_resource("GenerateRandom"),
         handler=data_keys.generate_random,
         effect="use",
@@ -393,7 +393,7 @@ _OPERATION_DEFINITIONS: Final = (
         "reading",
         states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=1_000.0,
-        conditions=conditions.get_condition_keys_for_reading_policy,
+        conditions=conditions.get_conditions_for_get_key_policy,
         rename_principals=policies.map_policy_principals,
     ),
     _define_management_operation(
@@ -451,9 +451,9 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.COUNT_EVENTS_OPERATION,
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=authorization.get_lookup_events_permissions,
-        handler=events.authorize_counting_audit_events,
+        handler=events.authorize_audit_count_query,
         effect="reading",
         states=None,
         rate=2.0,
@@ -467,7 +467,7 @@ _OPERATION_DEFINITIONS: Final = (
             named_material.create_key_or_add_version,
             _CREATE_KEY_OPERATION,
             _PERMISSION_CHECK_FOR_NEW_ALIAS,
-            _ADD_NAMED_KEY_VERSION_OPERATION,
+            _ADD_KEY_VERSION_OPERATION,
         ),
         effect="change",
         states=None,
@@ -477,9 +477,9 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=kmip_shapes.CREATE_KMIP_OBJECTS_OPERATION,
-        lookup=_identify_no_keys,
-        permissions=kmip.get_create_permissions,
-        conditions=kmip.get_create_conditions,
+        lookup=_build_empty_key_lookup,
+        permissions=kmip.get_permissions_for_object_creation,
+        conditions=kmip.get_conditions_for_object_creation,
         handler=kmip.create_objects,
         effect="change",
         states=None,
@@ -497,7 +497,7 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.DESCRIBE_DOMAIN_OPERATION,
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=authorization.get_describe_domain_permissions,
         handler=domain.authorize_describe_domain,
         effect="reading",
@@ -511,11 +511,11 @@ _OPERATION_DEFINITIONS: Final = (
         kmip.describe_object,
         "reading",
         states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
-        lookup=kmip.identify_kmip_object_to_describe,
+        lookup=kmip.identify_key_of_kmip_object,
     ),
     Operation(
         name=extension.DESCRIBE_PLACEMENT_OPERATION,
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=require_permission_without_resource("ListKeys"),
         handler=placement.describe_where_keys_are_kept,
         effect="reading",
@@ -547,15 +547,13 @@ _OPERATION_DEFINITIONS: Final = (
         kmip.destroy_object,
         "change",
         states.KEY_STATE_RULE_FOR_SCHEDULING_DELETION,
-        conditions=kmip.get_destroy_conditions,
+        conditions=kmip.get_conditions_for_object_destruction,
     ),
     Operation(
         name=extension.ENCRYPT_OPERATION,
         lookup=named_material.identify_encryption_key,
         permissions=authorization.get_composite_permissions,
-        handler=partial(
-            named_material.encrypt_with_chosen_key_version, _ENCRYPT_OPERATION, _ADD_NAMED_KEY_VERSION_OPERATION
-        ),
+        handler=partial(named_material.encrypt_with_chosen_key_version, _ENCRYPT_OPERATION, _ADD_KEY_VERSION_OPERATION),
         first_action="kms:Encrypt",
         effect="change",
         states=None,
@@ -582,7 +580,7 @@ _OPERATION_DEFINITIONS: Final = (
         name=extension.HAND_OVER_KEY_OPERATION,
         lookup=_look_up_by_id("all"),
         permissions=authorization.get_suspend_key_permissions,
-        handler=suspension.hand_over_key,
+        handler=suspension.hand_over_key_to_owner,
         effect="change",
         states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
@@ -607,9 +605,9 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.LOOKUP_EVENTS_OPERATION,
-        lookup=_identify_no_keys,
+        lookup=_build_empty_key_lookup,
         permissions=authorization.get_lookup_events_permissions,
-        handler=events.authorize_reading_audit_events,
+        handler=events.authorize_audit_lookup_query,
         effect="reading",
         states=None,
         rate=2.0,
@@ -705,7 +703,7 @@ _OPERATION_DEFINITIONS: Final = (
         rate=100.0,
         conditions=conditions.get_grant_management_conditions,
         named_principals=grants.find_named_principals,
-        rename_principals=grants.map_grant_principals,
+        rename_principals=grants.rename_principals_in_grants,
         cross_account=True,
     ),
     _define_management_operation(
@@ -729,13 +727,13 @@ _OPERATION_DEFINITIONS: Final = (
     Operation(
         name="ListRetirableGrants",
         lookup=listing.select_keys_with_retirable_grants,
-        permissions=listing.get_permission_to_list_retirable_grants,
+        permissions=listing.get_permissions_needed_to_list_grants,
         handler=listing.list_retirable_grants,
         effect="reading",
         states=None,
         rate=100.0,
         named_principals=grants.find_named_principals,
-        rename_principals=grants.map_grant_principals,
+        rename_principals=grants.rename_principals_in_grants,
         cross_account=True,
     ),
     _define_management_operation(
@@ -744,7 +742,7 @@ _OPERATION_DEFINITIONS: Final = (
         "change",
         states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=15.0,
-        conditions=conditions.get_condition_keys_for_setting_policy,
+        conditions=conditions.get_conditions_for_put_key_policy,
         named_principals=policies.find_named_principals,
     ),
     Operation(
@@ -764,7 +762,7 @@ _OPERATION_DEFINITIONS: Final = (
         lookup=_look_up_by_id("all"),
         permissions=require_permission_on_key("ReplicateKey"),
         conditions=conditions.get_replicate_key_conditions,
-        handler=replication.start_replicate_key,
+        handler=replication.start_key_replication,
         effect="change",
         states=states.allow_only_in_states(
             "Enabled", "Creating"
@@ -835,7 +833,7 @@ _OPERATION_DEFINITIONS: Final = (
         "change",
         states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=10.0,
-        conditions=conditions.get_condition_keys_for_tagging,
+        conditions=conditions.get_conditions_for_tag_resource,
     ),
     _define_management_operation(
         "UntagResource",
@@ -843,7 +841,7 @@ _OPERATION_DEFINITIONS: Final = (
         "change",
         states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
-        conditions=conditions.get_condition_keys_for_untagging,
+        conditions=conditions.get_conditions_for_untag_resource,
     ),
     Operation(
         name="UpdateAlias",

@@ -18,9 +18,7 @@ EVALUATION_STEPS_PER_MS: Final = 1_000
 """Sustained rate of steps that one account may use."""
 CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS: Final = 250
 """How far an account may get ahead of its sustained rate before it is throttled."""
-_MAX_CPU_OVERUSE_PER_ACCOUNT_MS: Final = (
-    CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
-)
+_MAX_RATE_LIMIT_DEBT_MS: Final = CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
 """The furthest that an account can get ahead of its sustained rate: a full burst plus one maximal evaluation."""
 
 
@@ -93,4 +91,4 @@ class EvaluationThrottle:
     def _get_backlog_ms(self, account: str, now: int) -> int:
         debt_ms = self._debt_until.get(account, now) - now
         # A backlog above the maximum can only mean that the clock was set back, so it is ignored.
-        return debt_ms if 0 < debt_ms <= _MAX_CPU_OVERUSE_PER_ACCOUNT_MS else 0
+        return debt_ms if 0 < debt_ms <= _MAX_RATE_LIMIT_DEBT_MS else 0

@@ -43,7 +43,10 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     """A condition value that the request needs for the statement to match, if known."""
 
     def match_request(
-        self, request: EvaluationRequest, budget: PolicyEvaluationBudget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
+        self,
+        request: EvaluationRequest,
+        budget: PolicyEvaluationBudget,
+        best_so_far: PrincipalMatch = _PRINCIPAL_NOT_MATCHED,
     ) -> PrincipalMatch:
         """Match the statement against a request, and return how specific its Principal is about the caller.
 
@@ -54,7 +57,7 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
         Raises LimitExceededException if the evaluation uses more CPU steps than ``budget`` allows.
         """
         principal_match = self.match_principal(request.principal)
-        if principal_match <= above or not self.covers_resource(request, budget):
+        if principal_match <= best_so_far or not self.covers_resource(request, budget):
             return _PRINCIPAL_NOT_MATCHED
         if self.conditions:
             context = request.context
@@ -103,14 +106,14 @@ class StatementSet:
             return _find_best_matching_statement(self._find_candidates(request), request, budget, enough, best)
         return best
 
-    def _may_have_better_principal_match(self, caller: Principal, above: PrincipalMatch) -> bool:
+    def _may_have_better_principal_match(self, caller: Principal, best_so_far: PrincipalMatch) -> bool:
         """Whether any indexed statement has a more specific Principal for this caller than ``best_so_far``.
 
         A statement is indexed if it requires a particular value of a condition key. If the result is False, those
         condition keys need not be read. The cached decision then does not depend on them, so more requests can reuse
         it.
         """
-        return any(statement.match_principal(caller) > above for statement in self._indexed)
+        return any(statement.match_principal(caller) > best_so_far for statement in self._indexed)
 
     def _find_candidates(self, request: EvaluationRequest) -> Iterable[CompiledStatement]:
         context = request.context

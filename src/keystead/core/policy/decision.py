@@ -5,13 +5,13 @@ from typing import Final, NoReturn, TypeAlias
 import msgspec
 
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.request import ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD, EvaluationRequest
+from keystead.core.policy.request import ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS, EvaluationRequest
 from keystead.errors import ServiceError
 
 DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 """An account has this permission only if the operators grant it explicitly (ADR 0066)."""
-PHRASE_FOR_HIDDEN_RESOURCE: Final = " on this resource"
-PHRASE_FOR_KEY_OF_CIPHERTEXT: Final = " on the resource associated with this ciphertext"
+ERROR_TEXT_ON_THIS_RESOURCE: Final = " on this resource"
+ERROR_TEXT_ON_CIPHERTEXT_RESOURCE: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""
 _UNKNOWN_RESOURCE_REASON: Final = (
     "because the resource does not exist in this Region, no resource-based policies allow access, "
@@ -100,7 +100,7 @@ class AccessDenied(ServiceError):
             else format_denial_reason(decision, request)
         )
         resource_text = (
-            PHRASE_FOR_HIDDEN_RESOURCE if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
+            ERROR_TEXT_ON_THIS_RESOURCE if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
         )
         super().__init__(
             "AccessDeniedException",
@@ -122,12 +122,14 @@ class AccessDenied(ServiceError):
             return self
         return ServiceError(
             self.code,
-            _format_denial_message(request.principal.arn, request.action, PHRASE_FOR_KEY_OF_CIPHERTEXT, self._reason),
+            _format_denial_message(
+                request.principal.arn, request.action, ERROR_TEXT_ON_CIPHERTEXT_RESOURCE, self._reason
+            ),
         )
 
 
 def build_unknown_resource_error(
-    principal: str, action: str, resource_text: str = PHRASE_FOR_HIDDEN_RESOURCE
+    principal: str, action: str, resource_text: str = ERROR_TEXT_ON_THIS_RESOURCE
 ) -> ServiceError:
     """Return the error for a key in another account that does not exist.
 
@@ -148,7 +150,7 @@ def _is_cross_account(request: EvaluationRequest) -> bool:
 
 def _format_resource(request: EvaluationRequest) -> str:
     """Format the resource for a denial message. AWS KMS omits it when tagging a key that does not exist yet."""
-    is_new = request.resource.endswith((f":key/{ANY_KEY_WILDCARD}", f":key/{ANY_MULTI_REGION_KEY_WILDCARD}"))
+    is_new = request.resource.endswith((f":key/{ANY_KEY_WILDCARD}", f":key/{WILDCARD_FOR_MULTI_REGION_KEY_IDS}"))
     return "" if is_new else f" on resource: {request.resource}"
 
 

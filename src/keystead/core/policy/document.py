@@ -59,7 +59,7 @@ class PolicyKind(Enum):
     """Specifies who may assume a role."""
 
 
-_KINDS_WITH_PRINCIPALS: Final = (PolicyKind.KEY, PolicyKind.TRUST)
+_POLICY_KINDS_WITH_PRINCIPALS: Final = (PolicyKind.KEY, PolicyKind.TRUST)
 """Kinds of policy whose statements name principals. The other kinds are attached to a principal."""
 
 
@@ -181,7 +181,7 @@ def _decode_json(text: str) -> object:
     return value
 
 
-def _build_object(pairs: list[tuple[str, object]]) -> dict[str, object] | JsonObjectWithDuplicateKey:
+def _build_json_object(pairs: list[tuple[str, object]]) -> dict[str, object] | JsonObjectWithDuplicateKey:
     members = dict(pairs)
     # JSON parsers disagree on which duplicate wins, so a reviewer and the module could see different policies.
     # Such an object is rejected when the grammar reaches it, so that the error can name the statement.
@@ -191,7 +191,7 @@ def _build_object(pairs: list[tuple[str, object]]) -> dict[str, object] | JsonOb
 
 
 _decoder: Final = json.JSONDecoder(
-    object_pairs_hook=_build_object, parse_int=JsonNumberText, parse_float=JsonNumberText
+    object_pairs_hook=_build_json_object, parse_int=JsonNumberText, parse_float=JsonNumberText
 )
 
 
@@ -257,7 +257,7 @@ def _get_trust_policy_resource(members: dict[str, object], actions: PolicyElemen
 
 def _parse_principal_element(members: dict[str, object], kind: PolicyKind) -> tuple[PrincipalSet | None, bool]:
     element = [name for name in ("Principal", "NotPrincipal") if name in members]
-    if kind not in _KINDS_WITH_PRINCIPALS:
+    if kind not in _POLICY_KINDS_WITH_PRINCIPALS:
         if element:
             raise build_malformed_policy_error("Policy document should not specify a principal.")
         return None, False

@@ -53,7 +53,7 @@ _IDENTITY_POLICY_KIND: Final = PolicyKind.IDENTITY
 _ALWAYS_ENFORCED_POLICY_KINDS: Final = (PolicyKind.ACCOUNT,)
 """Kinds of limiting policy that apply even if the key policy or a grant names the principal directly."""
 _PERMISSION_LIMITING_POLICY_KINDS: Final = (*_ALWAYS_ENFORCED_POLICY_KINDS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
-_ROOT_USER_ACCESS: Final = decision.RootUserAccess()
+_REASON_CALLER_IS_ROOT_USER: Final = decision.RootUserAccess()
 
 
 def evaluate(
@@ -187,7 +187,7 @@ def _evaluate_key_access(
     reason: decision.DecisionReason | None
     caller_match, reason = allows.match(request, budget, _DIRECT)
     if caller_match < _DIRECT and grants:
-        granted, grant = _find_best_grant(request, grants)
+        granted, grant = _find_grant_with_most_specific_grantee(request, grants)
         if granted > caller_match:
             caller_match, reason = granted, grant
     if reason is None:
@@ -201,12 +201,12 @@ def _evaluate_key_access(
         (reason,),
         budget,
     )
-    if isinstance(result, decision.ImplicitDeny) and _is_service_using_default_s3_key(request):
+    if isinstance(result, decision.ImplicitDeny) and _is_s3_request_with_default_key(request):
         return _apply_limiting_policies(_ALWAYS_ENFORCED_POLICY_KINDS, request, identity, (reason,), budget)
     return result
 
 
-def _is_service_using_default_s3_key(request: EvaluationRequest) -> bool:
+def _is_s3_request_with_default_key(request: EvaluationRequest) -> bool:
     """Whether the storage service is using the account's default S3 key on the caller's behalf.
 
     In that case, the caller's policies have already allowed the S3 request. As on AWS, no KMS permission is needed in
@@ -221,7 +221,7 @@ def _is_service_using_default_s3_key(request: EvaluationRequest) -> bool:
     return STORAGE_KEY_ALIAS in ((aliases,) if isinstance(aliases, str) else aliases)
 
 
-def _find_best_grant(
+def _find_grant_with_most_specific_grantee(
     request: EvaluationRequest, grants: tuple[Grant, ...]
 ) -> tuple[PrincipalMatch, decision.DecisionReason | None]:
     best, reason = _NOT, None
@@ -245,7 +245,7 @@ def _evaluate_identity_policies(
     identity_reason = (
         _find_allowing_statement(request, identity, _IDENTITY_POLICY_KIND, budget)
         if request.principal.direct
-        else _ROOT_USER_ACCESS
+        else _REASON_CALLER_IS_ROOT_USER
     )
     if identity_reason is None:
         return decision.ImplicitDeny(_IDENTITY_POLICY_KIND)

@@ -14,7 +14,7 @@ from keystead.core.policy.budget import PolicyEvaluationBudget
 Matcher: TypeAlias = Callable[[str, PolicyEvaluationBudget], bool]
 _CHARACTERS_PER_UNIT_OF_CPU_COST: Final = 64
 """Scanning this many characters in a plain substring search costs one step of the evaluation budget."""
-_BITMASK_BITS_PER_UNIT_OF_CPU_COST: Final = 1024
+_BITS_PROCESSED_PER_CPU_STEP: Final = 1024
 """Integer arithmetic on this many bits costs one step of the evaluation budget."""
 
 
@@ -130,9 +130,9 @@ class _PatternPiece:
             budget.spend(1 + (end - start) // _CHARACTERS_PER_UNIT_OF_CPU_COST)
             return text.find(self._literal, start, end)
         if self._character_masks is None:
-            budget.spend(self.size * (1 + self.size // _BITMASK_BITS_PER_UNIT_OF_CPU_COST))
+            budget.spend(self.size * (1 + self.size // _BITS_PROCESSED_PER_CPU_STEP))
             self._character_masks = self._build_character_masks()
-        budget.spend((end - start) * (1 + self.size // _BITMASK_BITS_PER_UNIT_OF_CPU_COST))
+        budget.spend((end - start) * (1 + self.size // _BITS_PROCESSED_PER_CPU_STEP))
         seen, found = 0, 1 << (self.size - 1)
         for position in range(start, end):
             seen = (seen << 1 | 1) & (self._character_masks.get(text[position], 0) | self._wildcard_mask)

@@ -18,7 +18,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 ANY_KEY_WILDCARD: Final = "*"
 """Stands for the id of a key that does not exist yet; the action must be allowed on all keys of the account."""
-ANY_MULTI_REGION_KEY_WILDCARD: Final = f"{MULTI_REGION_PREFIX}*"
+WILDCARD_FOR_MULTI_REGION_KEY_IDS: Final = f"{MULTI_REGION_PREFIX}*"
 """Also checked for a new multi-Region key, so that a Deny on all multi-Region keys applies to it."""
 _PRINCIPAL_TYPES: Final = {
     "root": "Account",

@@ -148,7 +148,11 @@ def handle_missing_or_multiple_values(
 
     def add_safeguards(holds: ConditionTest) -> ConditionTest:
         complete = _require_variable_values(needed, holds) if needed else holds
-        return _test_each_value(keys, single_valued_keys, complete, allow=allow) if single_valued_keys else complete
+        return (
+            _apply_condition_to_each_value(keys, single_valued_keys, complete, allow=allow)
+            if single_valued_keys
+            else complete
+        )
 
     return add_safeguards
 
@@ -159,7 +163,7 @@ def _require_variable_values(needed: tuple[Variable, ...], holds: ConditionTest)
     )
 
 
-def _test_each_value(
+def _apply_condition_to_each_value(
     keys: tuple[str, ...], single_valued_keys: tuple[str, ...], holds: ConditionTest, *, allow: bool
 ) -> ConditionTest:
     """Wrap a condition test to try every combination of values when a normally single-valued key has several."""

@@ -151,7 +151,7 @@ class KmipRequestBatch(msgspec.Struct, frozen=True, array_like=True, tag=17):
 RequestBatch = AuthenticationBatch | S3RequestBatch | KmipRequestBatch
 
 
-class KmsRequestWithProof(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuthenticatedKmsRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A KMS request that the storage service must make for a client, with the authentication service's proof of it."""
 
     action: str
@@ -169,7 +169,7 @@ class S3AuthorizationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="
     account: AccountId
     """The client's account."""
     region: Region
-    key_requests: tuple[KmsRequestWithProof, ...]
+    key_requests: tuple[AuthenticatedKmsRequest, ...]
     record: bytes = b""
     """The updated bucket record, which the storage service must store; empty if it is unchanged."""
     content: str = ""
@@ -289,7 +289,7 @@ class ResealBucketRecordsResponse(msgspec.Struct, frozen=True, array_like=True, 
     """The replacement for each record in the request; empty if a record needs none."""
 
 
-class KeyStoreRegistryKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class RegistryEncryptionKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """A request from a key store service for the keys that encrypt its list of custom key stores.
 
     The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
@@ -302,7 +302,7 @@ class KeyStoreRegistryKeysRequest(msgspec.Struct, frozen=True, array_like=True, 
     signature: Bytes64
 
 
-class KeyStoreRegistryKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class RegistryEncryptionKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The keys that encrypt the list of custom key stores, signed so that an attacker cannot substitute its own."""
 
     operator: OperatorIdField
@@ -356,14 +356,14 @@ ToService = (
     | IdentityStoreUpdateRequest
     | IdentityStoreSyncRequest
     | ResealBucketRecordsRequest
-    | KeyStoreRegistryKeysRequest
+    | RegistryEncryptionKeysRequest
     | IdentityRequest
     | ClientCertificatesRequest
 )
 ToFrontEnd = Challenge | AuthenticationResultBatch
 ToOtherService = Challenge | IdentityStoreKeyResponse | IdentityStoreResponse
 ToStorageService = Challenge | ResealBucketRecordsResponse
-ToKeyStoreService = Challenge | KeyStoreRegistryKeysResponse
+ToKeyStoreService = Challenge | RegistryEncryptionKeysResponse
 ToIdentityService = Challenge | IdentityResponse
 AboutCertificates = Challenge | ClientCertificatesResponse
 
@@ -414,7 +414,7 @@ def decode_message_to_front_end(message: Buffer) -> ToFrontEnd:
     return _front_end_codec.decode(message)
 
 
-def decode_message_to_peer_service(message: Buffer) -> ToOtherService:
+def decode_message_from_other_host(message: Buffer) -> ToOtherService:
     """Decode a message from another host's authentication service; raises FormatError.
 
     The message is a challenge, or the response to a request for the identity store or its key.

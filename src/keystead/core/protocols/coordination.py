@@ -54,7 +54,7 @@ class RotationCommand(msgspec.Struct, frozen=True, array_like=True):
     """Keys per second, for THROTTLE; 0 for no limit."""
 
 
-class RotationCommandRequest(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class SignedRotationCommand(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Request to execute a signed RotationCommand, encoded in ``order``. The response is RotationStatus."""
 
     order: bytes
@@ -119,7 +119,7 @@ ROTATION_COMMAND_CODEC: Final[encoding.StrictCodec[RotationCommand]] = encoding.
 
 def sign_rotation_command(
     status: RotationStatus, action: RotationAction, operator: OperatorId, key: OperatorKey, limit: int = 0
-) -> RotationCommandRequest:
+) -> SignedRotationCommand:
     """Build and sign an operator's command for a domain key rotation.
 
     ``status`` describes the latest rotation. The action BEGIN starts a new rotation, and all other actions apply to the
@@ -127,10 +127,10 @@ def sign_rotation_command(
     """
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
     written = ROTATION_COMMAND_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
-    return RotationCommandRequest(written, operator, key.sign(ROTATION_SIGNATURE_NAMESPACE, written))
+    return SignedRotationCommand(written, operator, key.sign(ROTATION_SIGNATURE_NAMESPACE, written))
 
 
-def verify_rotation_command(request: RotationCommandRequest, public: OperatorPublicKey) -> RotationCommand:
+def verify_rotation_command(request: SignedRotationCommand, public: OperatorPublicKey) -> RotationCommand:
     """Verify and decode a signed rotation command; raises SignatureError, FormatError."""
     verify_sshsig(public, ROTATION_SIGNATURE_NAMESPACE, request.order, request.signature)
     return ROTATION_COMMAND_CODEC.decode(request.order)
@@ -188,7 +188,7 @@ class AcceptedResponse(msgspec.Struct, frozen=True, array_like=True, tag=1):
     version: Version
 
 
-class InstalledVersion(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class InstalledDomainVersion(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The version that every member has."""
 
     version: Version
@@ -274,7 +274,7 @@ Request: TypeAlias = (
     InstallDomainTokenRequest
     | WaitForDomainVersionRequest
     | DomainStatusRequest
-    | RotationCommandRequest
+    | SignedRotationCommand
     | RotationStatusRequest
     | AbandonDomainTokenRequest
     | DiscardDamagedKeysRequest
@@ -282,7 +282,7 @@ Request: TypeAlias = (
     | RaiseFormatLevelRequest
 )
 Response: TypeAlias = (
-    AcceptedResponse | InstalledVersion | ErrorResponse | DomainStatus | RotationStatus | FormatLevelStatus
+    AcceptedResponse | InstalledDomainVersion | ErrorResponse | DomainStatus | RotationStatus | FormatLevelStatus
 )
 
 REQUEST_CODEC: Final[encoding.StrictCodec[Request]] = encoding.StrictCodec(Request, "a request to the coordinator")

@@ -71,7 +71,7 @@ class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """``keys`` covers only the events from this time on; 0 if it covers all periods."""
 
 
-AUTHORIZED_QUERY_CODEC: Final[SignedMessageCodec[AuthorizedCountQuery]] = SignedMessageCodec(
+SIGNED_COUNT_QUERY_CODEC: Final[SignedMessageCodec[AuthorizedCountQuery]] = SignedMessageCodec(
     AuthorizedCountQuery, DomainSeparationLabel.EVENT_COUNT_PERMIT, "a permit to count events"
 )
 AUDIT_EVENT_COUNTS_CODEC: Final[StrictCodec[tuple[AuditTrailCounts, ...]]] = StrictCodec(

@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from keystead.core.audit.blocks import AccountHashChainHead
+from keystead.core.audit.blocks import HashChainHead
 from keystead.core.encoding import Milliseconds, ModuleIdField, StrictCodec
 from keystead.core.protocols.signed import SignedMessageCodec
 from keystead.errors import FormatError
@@ -65,7 +65,7 @@ class SignedAuditChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     module: ModuleIdField
     time: Milliseconds
     account: str
-    end: AccountHashChainHead
+    end: HashChainHead
     since: Milliseconds
     """Events before this time were written in an older format without per-account hash chains, and so are not in the
     chain; 0 if there are none.
@@ -86,7 +86,7 @@ class AuditTrailCursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The pagination position in one module's events, which are listed newest first."""
 
     module: ModuleIdField
-    end: AccountHashChainHead
+    end: HashChainHead
     """The end of the account's hash chain without the events that were already returned."""
 
 
@@ -147,7 +147,7 @@ class AuditTrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
     until: Milliseconds
     """When the reader was last up to date with the module's audit trail."""
     uses: tuple[bytes, ...]
-    """Encoded AccountRecords."""
+    """Encoded AuditRecordsForAccount."""
     has_more: bool
     """Whether there are older events."""
 

@@ -11,7 +11,7 @@ from keystead.errors import FormatError, NotPermitted
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.pinned_certificates import require_subject
 
-SERVER_CERTIFICATE_COMMON_NAME: Final = "keystead-database"
+DATABASE_SERVER_COMMON_NAME: Final = "keystead-database"
 """Common name of the certificate of a host's etcd, Patroni and PostgreSQL."""
 POSTGRESQL_USER_NAME: Final = "keystead"
 """Common name of the certificate of a host's services, and their database user."""
@@ -33,7 +33,7 @@ class DatabaseHostAnnouncement(msgspec.Struct, frozen=True, array_like=True):
     client_certificate: _Certificate
 
 
-HOST_ANNOUNCEMENT_CODEC: Final = SignedMessageCodec(
+DATABASE_HOST_ANNOUNCEMENT_CODEC: Final = SignedMessageCodec(
     DatabaseHostAnnouncement, DomainSeparationLabel.DATABASE_INTRODUCTION, "a database server announcement"
 )
 
@@ -45,16 +45,16 @@ def verify_database_host_announcement(encoded: bytes, name: str, state: DomainSt
     the message, and the link service, which connects the hosts, delivers it. So neither can add a database server alone
     if it is compromised.
     """
-    introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
+    introduction = DATABASE_HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     # A compromised link service alone must not be able to add its own server to the database cluster.
-    signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
+    signer = state.get_operators_with_permission(Permission.CARRY).get(introduction.signer)
     if signer is None:
         raise NotPermitted(f"host {name} sent database settings that are not signed by a trusted coordinator")
-    HOST_ANNOUNCEMENT_CODEC.verify(signer.public_key.ed25519, encoded)
+    DATABASE_HOST_ANNOUNCEMENT_CODEC.verify(signer.public_key.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
     if (introduction.domain, introduction.name) != (state.domain, name):
         raise FormatError(f"host {name} sent database settings that belong to another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
-    require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME)
+    require_subject(introduction.server_certificate, introduction.signer.hex(), DATABASE_SERVER_COMMON_NAME)
     require_subject(introduction.client_certificate, introduction.signer.hex(), POSTGRESQL_USER_NAME)
     return introduction

@@ -10,19 +10,19 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 
 
-class KeySetRequest(msgspec.Struct, frozen=True, array_like=True):
+class JwksRequest(msgspec.Struct, frozen=True, array_like=True):
     """A request for an issuer's public keys. The response is a ``JwksResponse``."""
 
     issuer: Annotated[str, msgspec.Meta(max_length=255)]
     """The issuer's URL."""
 
 
-class KeySetResponse(msgspec.Struct, frozen=True, array_like=True):
+class JwksResponse(msgspec.Struct, frozen=True, array_like=True):
     """The issuer's key set, not yet parsed, or the reason why it could not be fetched."""
 
     content: bytes
     problem: str = ""
 
 
-REQUEST_CODEC: Final = StrictCodec[KeySetRequest](KeySetRequest, "a request for keys")
-RESPONSE_CODEC: Final = StrictCodec[KeySetResponse](KeySetResponse, "a set of keys")
+JWKS_REQUEST_CODEC: Final = StrictCodec[JwksRequest](JwksRequest, "a request for keys")
+JWKS_RESPONSE_CODEC: Final = StrictCodec[JwksResponse](JwksResponse, "a set of keys")

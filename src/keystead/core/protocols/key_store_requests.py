@@ -91,7 +91,7 @@ class KmsKeyStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     fate: BoundKeyState
 
 
-BACKING_KEY_MAPPINGS_CODEC: Final = StrictCodec[tuple[BackingKeyMapping, ...]](
+KEYS_TO_RECONCILE_CODEC: Final = StrictCodec[tuple[BackingKeyMapping, ...]](
     tuple[BackingKeyMapping, ...], "key bindings"
 )
 """Content of the response to ``reconcile``: the bindings to report next."""
@@ -165,4 +165,4 @@ def parse_keys_to_reconcile(encoded: bytes) -> tuple[BackingKeyMapping, ...]:
 
     The response's signature is not verified. The front end uses this function to look up the records of these keys.
     """
-    return BACKING_KEY_MAPPINGS_CODEC.decode(_response_codec.decode(encoded).content)
+    return KEYS_TO_RECONCILE_CODEC.decode(_response_codec.decode(encoded).content)

@@ -15,7 +15,7 @@ MAX_OPENING_MESSAGE_BYTES: Final = 96
 MAX_SECURITY_MODULES_PER_MESSAGE: Final = 1024
 """Limit on the members named in a request, and on the members' signed promises in a response."""
 MAX_HOSTS: Final = 256
-MIN_FORMAT_LEVEL_FOR_DISCOVERY: Final = 3
+MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY: Final = 3
 """Lowest format level at which link services exchange the addresses of hosts."""
 
 CLOCK_SERVICE_NAME: Final = "clock"

@@ -130,7 +130,7 @@ class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The caller's default key, only for operations that use one. It is omitted from the encoding if empty."""
 
     @property
-    def is_made_via_service(self) -> bool:
+    def is_request_on_callers_behalf(self) -> bool:
         """Whether a service, such as the storage service, makes the request on the caller's behalf."""
         return bool(self.chain)
 
@@ -140,7 +140,9 @@ class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
         A security module computes all other condition keys itself, and ignores their values in ``context``.
         """
-        return {key: value for key, value in self.context.items() if _strip_tag_key(key) in _PROOF_CONDITION_KEYS}
+        return {
+            key: value for key, value in self.context.items() if _strip_principal_tag_name(key) in _PROOF_CONDITION_KEYS
+        }
 
     @property
     def target_region(self) -> Region:
@@ -148,7 +150,7 @@ class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return Region(self.other_region or self.region)
 
 
-def _strip_tag_key(condition_key: str) -> str:
+def _strip_principal_tag_name(condition_key: str) -> str:
     """Remove the tag key from a condition key: ``aws:principaltag/team`` becomes ``aws:principaltag/``."""
     prefix, slash, _ = condition_key.partition("/")
     return prefix + slash

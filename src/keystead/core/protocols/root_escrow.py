@@ -37,7 +37,7 @@ class FetchSecretsRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
     key: PublicKey
 
 
-class EscrowReadyResponse(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class ReadyToStoreSecretsResponse(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Starts a connection and confirms StoreSecretsRequest. Carries the public key for the next StoreSecretsRequest."""
 
     key: PublicKey
@@ -51,13 +51,13 @@ class FetchSecretsResponse(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 Request: TypeAlias = StoreSecretsRequest | FetchSecretsRequest
-Response: TypeAlias = EscrowReadyResponse | FetchSecretsResponse
+Response: TypeAlias = ReadyToStoreSecretsResponse | FetchSecretsResponse
 
 REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to store or fetch root secrets")
 RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "a response from a module that holds root secrets")
 
 
-def build_sealing_info(slot: bytes) -> bytes:
+def build_hpke_info_for_root_secrets(slot: bytes) -> bytes:
     """Return the HPKE ``info`` for sending root secrets to or from the module that holds a copy of them.
 
     It contains the id under which the copy is stored, so the ciphertext cannot be used under another id.

@@ -14,7 +14,7 @@ from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFail
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.protocols.sigv4.canonical import sign_post_request
 from keystead.core.request_ids import format_request_id
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import FormatError
 from keystead.primitives.digest import sha256
 
@@ -180,7 +180,7 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
     raise KeyStoreError(_FAILURES_BY_ERROR_NAME.get(failure.error_name, KeyStoreFailure.UNREADABLE))
 
 
-def extract_outer_ciphertext(request: XksEncryptRequest, response: XksEncryptResponse) -> KeyStoreEncryptionLayer:
+def extract_outer_ciphertext(request: XksEncryptRequest, response: XksEncryptResponse) -> CiphertextFromKeyStore:
     """Return the ciphertext in an XKS proxy's Encrypt response, which is the outer layer of the double encryption.
 
     Raises KeyStoreError if the ciphertext fails the integrity check or has the wrong size.
@@ -193,7 +193,7 @@ def extract_outer_ciphertext(request: XksEncryptRequest, response: XksEncryptRes
     )
     # A ciphertext that was corrupted in the proxy or in transit could never be decrypted again.
     is_intact = sha256(request.additional_authenticated_data, *parts) == response.ciphertext_data_integrity_value
-    layer = KeyStoreEncryptionLayer(
+    layer = CiphertextFromKeyStore(
         vector=response.initialization_vector,
         tag=response.authentication_tag,
         ciphertext=response.ciphertext,

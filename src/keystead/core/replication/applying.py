@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keystead.core.keys.metadata import (
     DAY_MS,
     EXTERNAL_ORIGIN,
-    PENDING_VERSION_NUMBER,
+    PENDING_KEY_VERSION_NUMBER,
     KeyMetadata,
     KeyVersion,
     MultiRegionState,
@@ -82,8 +82,8 @@ def synchronize_versions(
     remaining = {(version.material_id, version.domain_key) for version in (*versions, pending) if version}
     if (before.material_id, before.domain_key) not in remaining:
         changes["left_under"] = vault.newest_domain_key
-    is_replaced = any(token.version == PENDING_VERSION_NUMBER for token in tokens)
-    return KeyVersionChanges(tokens, () if is_replaced else (PENDING_VERSION_NUMBER,), changes)
+    is_replaced = any(token.version == PENDING_KEY_VERSION_NUMBER for token in tokens)
+    return KeyVersionChanges(tokens, () if is_replaced else (PENDING_KEY_VERSION_NUMBER,), changes)
 
 
 def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes:
@@ -100,14 +100,14 @@ def build_replicated_version(
     """
     found = material.get(version.number)
     if found is None:
-        return _build_version_without_material(version, vault.newest_domain_key), None
+        return _build_key_version_without_material(version, vault.newest_domain_key), None
     if found.id != version.material_id:
         raise RecordError("the material of the replication message does not match its id")
     new = vault.seal_material(metadata, version.number, found)
     return build_key_version(new, version.created, version.kind), new.change
 
 
-def _build_version_without_material(version: shared.ReplicatedKeyVersion, newest: DomainKeyId) -> KeyVersion:
+def _build_key_version_without_material(version: shared.ReplicatedKeyVersion, newest: DomainKeyId) -> KeyVersion:
     return KeyVersion(
         number=version.number,
         material_id=version.material_id,
@@ -129,7 +129,7 @@ def has_pending_replication(metadata: KeyMetadata) -> bool:
     )
 
 
-def finish_step_waiting_for_replicas(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
+def build_postponed_change_to_primary_key(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
     """Return the change that a primary key had postponed until other regions responded, or None.
 
     There are three cases:
@@ -144,16 +144,22 @@ def finish_step_waiting_for_replicas(vault: Vault, key: VerifiedKeyRecord, now: 
         return None
     if metadata.shredded and metadata.multi_region is not None:
         return KeyTransaction(
-            (build_next_state(vault, key, multi_region=_promote_first_replica(metadata.region, metadata.multi_region)),)
+            (
+                build_next_state(
+                    vault, key, multi_region=_promote_replica_to_primary(metadata.region, metadata.multi_region)
+                ),
+            )
         )
     if _is_ready_for_deletion(metadata):
         due = now + metadata.deletion_window * DAY_MS
         return KeyTransaction((build_next_state(vault, key, state="PendingDeletion", deletion=due),))
     token, fields = promote_pending_version(vault, key, now)
-    return KeyTransaction((build_next_state(vault, key, tokens=(token,), removed=(PENDING_VERSION_NUMBER,), **fields),))
+    return KeyTransaction(
+        (build_next_state(vault, key, tokens=(token,), removed=(PENDING_KEY_VERSION_NUMBER,), **fields),)
+    )
 
 
-def stop_awaiting_primary(
+def give_up_notifying_primary_of_deletion(
     vault: Vault, key: VerifiedKeyRecord, is_excluded: Callable[[Region], bool]
 ) -> KeyTransaction | None:
     """Return a change that stops a deleted replica from waiting for its primary to acknowledge the deletion.
@@ -161,7 +167,7 @@ def stop_awaiting_primary(
     This is needed if the module's configuration no longer lists a trusted domain for the primary's region, because no
     acknowledgement can then arrive. In any other case, the result is None.
     """
-    related, primary_region = key.metadata.multi_region, shared.get_primary_to_notify_of_deletion(key.metadata)
+    related, primary_region = key.metadata.multi_region, shared.get_region_to_notify_of_deleted_replica(key.metadata)
     if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
         return None
     return KeyTransaction(
@@ -188,7 +194,7 @@ def apply_replication_message(
     # Only the primary can change a replica, and only to a newer edition, so a replayed message rolls nothing back.
     if message.shared.edition > related.edition and message.sender.region == related.primary != key.metadata.region:
         return _update_replica_from_primary(vault, key, related, message, material)
-    updated = _apply_acknowledgement(key.metadata, related, message)
+    updated = _apply_status_from_other_region(key.metadata, related, message)
     if material and key.metadata.shredded and key.metadata.is_replica:
         # The primary was rolled back: it sends material although it had acknowledged the deletion of this replica.
         updated = shared.forget_deleted_replica(
@@ -200,7 +206,7 @@ def apply_replication_message(
     return KeyTransaction((build_next_state(vault, key, multi_region=updated, **fields),))
 
 
-def has_primary_conflict(metadata: KeyMetadata, message: MessageContents) -> bool:
+def do_both_keys_claim_to_be_primary(metadata: KeyMetadata, message: MessageContents) -> bool:
     """Whether this key and the sender's key both claim to be the primary, as after a restore from an old backup.
 
     The customer has to resolve this with UpdatePrimaryRegion, because either region could be lying.
@@ -211,7 +217,7 @@ def has_primary_conflict(metadata: KeyMetadata, message: MessageContents) -> boo
 
 def can_acknowledge_update(metadata: KeyMetadata) -> bool:
     """Whether a replica may acknowledge its primary's update; false while it waits for imported material."""
-    return not (metadata.is_replica and shared.lacks_pending_material(metadata))
+    return not (metadata.is_replica and shared.must_import_material_for_rotation(metadata))
 
 
 def _has_postponed_change(metadata: KeyMetadata) -> bool:
@@ -229,13 +235,13 @@ def _is_ready_for_deletion(metadata: KeyMetadata) -> bool:
     return metadata.state == "PendingReplicaDeletion" and not metadata.replicas
 
 
-def _promote_first_replica(here: Region, related: MultiRegionState) -> MultiRegionState:
+def _promote_replica_to_primary(here: Region, related: MultiRegionState) -> MultiRegionState:
     """Return the multi-Region state in which the first replica is the primary, and this region's key is deleted."""
     first, *others = related.replicas
     return replace(related, primary=first, replicas=tuple(others), former=_add_regions(related.former, here))
 
 
-def _apply_acknowledgement(
+def _apply_status_from_other_region(
     metadata: KeyMetadata, related: MultiRegionState, message: MessageContents
 ) -> MultiRegionState:
     """Update a key's multi-Region state from a replication message, and return the new state.
@@ -251,7 +257,7 @@ def _apply_acknowledgement(
         # A message from the primary counts only if the sender knows that it is the primary, and, if this replica was
         # deleted, lists its region as a former one.
         if sender != related.primary or (
-            message.shared.primary == sender and not shared.get_primary_to_notify_of_deletion(metadata)
+            message.shared.primary == sender and not shared.get_region_to_notify_of_deleted_replica(metadata)
         ):
             unacknowledged = (
                 _add_regions(related.unacknowledged, sender)
@@ -362,7 +368,7 @@ def _update_replica_from_primary(
         edition=remote.edition if adopts_everything else remote.edition - 1,
         unacknowledged=unacknowledged if is_known else _add_regions(unacknowledged, primary),
         sent_until=vault.newest_domain_key
-        if is_known and shared.get_primary_to_notify_of_deletion(metadata)
+        if is_known and shared.get_region_to_notify_of_deleted_replica(metadata)
         else related.sent_until,
     )
     if metadata.shredded or not adopts_everything:

@@ -250,7 +250,7 @@ class ReplicationMessenger(Protocol):
                 meet this domain's requirements for security modules.
         """
 
-    def read_contents(self, message: bytes, region: Region) -> MessageContents:
+    def read_message_contents(self, message: bytes, region: Region) -> MessageContents:
         """Verify a replication message that ``region`` has received, without decrypting any key material in it.
 
         Raises:
@@ -261,7 +261,7 @@ class ReplicationMessenger(Protocol):
     def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
         """Verify a replication message that ``region`` has received, and decrypt the key material in it.
 
-        Raises the same errors as ``read_contents``. Also raises FormatError, NotAMember or SealError if this module
-        cannot decrypt the key material. If the material is an RSA key and the rate limit for validating RSA keys is
-        exceeded, raises ServiceError (ThrottlingException).
+        Raises the same errors as ``read_message_contents``. Also raises FormatError, NotAMember or SealError if this
+        module cannot decrypt the key material. If the material is an RSA key and the rate limit for validating RSA keys
+        is exceeded, raises ServiceError (ThrottlingException).
         """

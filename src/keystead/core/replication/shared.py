@@ -69,7 +69,7 @@ def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties 
         rotation_due=metadata.rotation_due,
         versions=tuple([_to_replicated_key_version(version) for version in metadata.versions]),
         pending=None
-        if metadata.pending is None or (metadata.is_replica and lacks_pending_material(metadata))
+        if metadata.pending is None or (metadata.is_replica and must_import_material_for_rotation(metadata))
         else _to_replicated_key_version(metadata.pending),
     )
 
@@ -91,9 +91,11 @@ def record_regions_to_notify(before: KeyMetadata, after: KeyMetadata) -> KeyMeta
         if after.is_newly_shredded(before):
             # If this region is listed as former, that was an earlier replica: the deletion of this one is not
             # acknowledged yet.
-            return _add_unacknowledged_regions(after, forget_deleted_replica(after.region, related), {related.primary})
+            return _await_acknowledgement_from_regions(
+                after, forget_deleted_replica(after.region, related), {related.primary}
+            )
         return (
-            _add_unacknowledged_regions(after, related, {related.primary})
+            _await_acknowledgement_from_regions(after, related, {related.primary})
             if _is_pending_material_removed(before, after)
             else after
         )
@@ -101,17 +103,17 @@ def record_regions_to_notify(before: KeyMetadata, after: KeyMetadata) -> KeyMeta
         return after
     departed = set() if before.is_replica else set(related.former) - set(before.multi_region.former)
     all_regions = {related.primary, *related.replicas, *departed}
-    return _add_unacknowledged_regions(after, replace(related, edition=related.edition + 1), all_regions)
+    return _await_acknowledgement_from_regions(after, replace(related, edition=related.edition + 1), all_regions)
 
 
-def is_pending_material_missing(metadata: KeyMetadata) -> bool:
+def may_any_region_lack_new_key_material(metadata: KeyMetadata) -> bool:
     """Whether any region, including this one, may still lack the material for a multi-Region key's next rotation."""
     if metadata.pending is None or metadata.multi_region is None:
         return False
     return bool(metadata.multi_region.unacknowledged) or not metadata.pending.has_material
 
 
-def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
+def get_region_to_notify_of_deleted_replica(metadata: KeyMetadata) -> Region | None:
     """Return the primary key's region if the primary has yet to acknowledge this replica's deletion, else None.
 
     Until the deletion is acknowledged, the primary may still send the key's material to this region.
@@ -138,7 +140,7 @@ def are_key_versions_identical(ours: Versions, theirs: Versions) -> bool:
     return [version.material_id for version in ours] == [version.material_id for version in theirs]
 
 
-def lacks_pending_material(metadata: KeyMetadata) -> bool:
+def must_import_material_for_rotation(metadata: KeyMetadata) -> bool:
     """Whether the material for the key's next rotation has yet to be imported in this region.
 
     Always False for a deleted or shredded key.
@@ -157,7 +159,7 @@ def _to_replicated_key_version(version: KeyVersion) -> ReplicatedKeyVersion:
     return ReplicatedKeyVersion(version.number, version.material_id, version.created, version.kind)
 
 
-def _add_unacknowledged_regions(
+def _await_acknowledgement_from_regions(
     metadata: KeyMetadata, related: MultiRegionState, regions: AbstractSet[Region]
 ) -> KeyMetadata:
     unacknowledged = {*regions, *related.unacknowledged} - {metadata.region}

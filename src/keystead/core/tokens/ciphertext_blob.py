@@ -53,7 +53,7 @@ KEY_STORE_AUTH_TAG_BYTES: Final = 16
 KEY_STORE_IV_SIZES_BYTES: Final = (12, 16)
 """Accepted sizes of the initialization vector, in bytes."""
 MAX_KEY_STORE_METADATA_BYTES: Final = 20
-_ENCRYPTED_BY_SERVICE_MARKER: Final = b"by a service"
+_FORWARDED_REQUEST_AAD_SUFFIX: Final = b"by a service"
 
 
 class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
@@ -115,7 +115,7 @@ class KeyStoreCiphertextBlob(msgspec.Struct, frozen=True, gc=False):
         return b"%c%b%b" % (KEY_STORE_BLOB_FORMAT, encode_header(self.key_id, self.version)[1:], self.layer)
 
 
-class ServiceEncryptionContext(dict[str, str]):
+class ForwardedEncryptionContext(dict[str, str]):
     """The encryption context of a request that a service makes on a customer's behalf.
 
     It is authenticated differently from a customer's own context with the same entries. So customers cannot create
@@ -152,8 +152,8 @@ def build_ciphertext_associated_data(
     if not encryption_context:
         return head
     parts = [part.encode() for pair in sorted(encryption_context.items()) for part in pair]
-    if isinstance(encryption_context, ServiceEncryptionContext):
-        parts.append(_ENCRYPTED_BY_SERVICE_MARKER)  # this makes the count odd, which no customer's context can be
+    if isinstance(encryption_context, ForwardedEncryptionContext):
+        parts.append(_FORWARDED_REQUEST_AAD_SUFFIX)  # this makes the count odd, which no customer's context can be
     return head + join_length_prefixed(*parts)
 
 
@@ -172,7 +172,7 @@ def _decode_key_id(kind: int, raw: bytes) -> KeyId:
     return format_key_id(raw, multi_region=kind == _MULTI_REGION_KEY_ID_TYPE)
 
 
-class KeyStoreEncryptionLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class CiphertextFromKeyStore(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A ciphertext blob after a custom key store has encrypted it a second time."""
 
     vector: bytes
@@ -192,7 +192,7 @@ class KeyStoreEncryptionLayer(msgspec.Struct, frozen=True, kw_only=True, gc=Fals
         return vector + metadata + self.tag + self.ciphertext
 
     @classmethod
-    def decode(cls, encoded: bytes) -> "KeyStoreEncryptionLayer":
+    def decode(cls, encoded: bytes) -> "CiphertextFromKeyStore":
         """Parse the layer of encryption that a custom key store added to a ciphertext; raises FormatError."""
         vector, rest = _split_length_prefixed(encoded)
         metadata, rest = _split_length_prefixed(rest)

@@ -12,7 +12,7 @@ from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
-from keystead.primitives.sealing import RemoteKey, derive_key_material
+from keystead.primitives.sealing import HsmBackedKey, derive_key_material
 
 SECRET_KEY_BYTES_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
     {"SYMMETRIC_DEFAULT": 32, "HMAC_224": 28, "HMAC_256": 32, "HMAC_384": 48, "HMAC_512": 64}
@@ -20,7 +20,7 @@ SECRET_KEY_BYTES_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
 """Size of generated material for symmetric and HMAC keys, in bytes."""
 MAX_HMAC_KEY_BYTES: Final = 128
 """Size limit for the imported material of HMAC keys."""
-PRIVATE_KEY_BYTE_RANGE_BY_SPEC: Final[Mapping[str, range]] = MappingProxyType(
+PRIVATE_KEY_SIZES_BY_SPEC: Final[Mapping[str, range]] = MappingProxyType(
     {
         "ECC_NIST_P256": range(32, 33),
         "ECC_NIST_P384": range(48, 49),
@@ -58,10 +58,10 @@ def get_material_sizes(spec: str) -> range:
     if spec in SECRET_KEY_BYTES_BY_SPEC:
         size = SECRET_KEY_BYTES_BY_SPEC[spec]
         return range(size, 1 + (MAX_HMAC_KEY_BYTES if spec.startswith("HMAC") else size))
-    return PRIVATE_KEY_BYTE_RANGE_BY_SPEC[spec]
+    return PRIVATE_KEY_SIZES_BY_SPEC[spec]
 
 
-def compute_material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key: bytes) -> bytes:
+def compute_material_id(key_id: KeyId, material: Buffer | HsmBackedKey, public_key: bytes) -> bytes:
     """Return the ID of key material: the SHA-256 of the public key, or for a symmetric key a derived value."""
     if public_key:
         return sha256(public_key)

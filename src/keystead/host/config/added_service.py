@@ -24,7 +24,7 @@ def configure_host_for_new_service(
     """Return the configurations to write, keyed by service name: the new service's and any that must be updated."""
     before, after = production.build_configurations(without_service), production.build_configurations(with_service)
     changed = {
-        name: _apply_generated_changes(current[name], before[name], after[name])
+        name: _merge_configuration_changes(current[name], before[name], after[name])
         for name in before
         if name in current and name != service
     }
@@ -37,7 +37,9 @@ def configure_host_for_new_service(
     return {service: after[service]} | {name: merged for name, merged in changed.items() if merged != current[name]}
 
 
-def _apply_generated_changes(current: Configuration, before: msgspec.Struct, after: msgspec.Struct) -> Configuration:
+def _merge_configuration_changes(
+    current: Configuration, before: msgspec.Struct, after: msgspec.Struct
+) -> Configuration:
     """Apply the difference between two generated configurations to the current one, keeping the operator's edits."""
     merged: dict[str, Any] = {}
     for name in current.__struct_fields__:
@@ -45,7 +47,7 @@ def _apply_generated_changes(current: Configuration, before: msgspec.Struct, aft
         if old == new:
             continue
         if name == "regions":
-            merged[name] = [_apply_generated_changes(value[0], old[0], new[0]), *value[1:]]
+            merged[name] = [_merge_configuration_changes(value[0], old[0], new[0]), *value[1:]]
         elif isinstance(new, dict):
             merged[name] = value | {key: item for key, item in new.items() if key not in old and key not in value}
         elif isinstance(new, list):

@@ -8,7 +8,7 @@ from typing import Any, get_type_hints
 
 import msgspec
 
-from keystead.host.config.schema import SET_BY_KEYSTEAD_UP_ANNOTATION
+from keystead.host.config.schema import SET_BY_UP_COMMAND_ANNOTATION
 from keystead.host.config.toml_io import Configuration
 
 
@@ -18,7 +18,7 @@ def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
     return [
         field.name
         for field in msgspec.structs.fields(schema_type)
-        if not field.required and SET_BY_KEYSTEAD_UP_ANNOTATION not in getattr(hints[field.name], "__metadata__", ())
+        if not field.required and SET_BY_UP_COMMAND_ANNOTATION not in getattr(hints[field.name], "__metadata__", ())
     ]
 
 

@@ -65,7 +65,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return [self._format_address(host, module) for host in self.hosts for module in host.modules]
 
     @property
-    def time_query_addresses(self) -> dict[str, str]:
+    def addresses_for_checking_clocks(self) -> dict[str, str]:
         """The address at which each host reports its time, by host name."""
         return self.map_addresses_by_host(CLOCK_SERVICE_NAME)
 
@@ -74,7 +74,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return {host.name: self._format_address(host, service) for host in self.hosts}
 
     @property
-    def address_for_front_end_reports(self) -> str:
+    def address_for_reports_from_front_ends(self) -> str:
         """The address of the socket on which this host's front ends report to its link service.
 
         Its name starts with a dot, so it cannot clash with the sockets that are named after other hosts.
@@ -148,8 +148,8 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                     *configuration.remote_authentication,
                     *others.list_addresses(AUTHENTICATION_SERVICE),
                 ],
-                clocks=others.time_query_addresses | configuration.clocks,
-                link=configuration.link or others.address_for_front_end_reports,
+                clocks=others.addresses_for_checking_clocks | configuration.clocks,
+                link=configuration.link or others.address_for_reports_from_front_ends,
             )
         case schema.IdentityConfiguration():
             remote = [*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION_SERVICE)]
@@ -173,7 +173,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                 *{DATABASE_AGENT_SERVICE} & configuration.offers.keys(),
             ]
             peers = [schema.LinkPeer(entry.name, entry.address, [*entry.modules, *services]) for entry in others.hosts]
-            front_ends = configuration.front_ends or others.address_for_front_end_reports
+            front_ends = configuration.front_ends or others.address_for_reports_from_front_ends
             return replace(configuration, peers=[*configuration.peers, *peers], front_ends=front_ends)
         case _:
             return configuration
@@ -187,8 +187,8 @@ def _add_remote_modules(region: Region, others: PeerHostAddresses) -> Region:
 
 
 def _add_remote_services(
-    region: schema.RegionWithDatabaseConfiguration, others: PeerHostAddresses
-) -> schema.RegionWithDatabaseConfiguration:
+    region: schema.ServedRegionConfiguration, others: PeerHostAddresses
+) -> schema.ServedRegionConfiguration:
     """Add the addresses of other hosts' event readers and key store services.
 
     Only one host's key store service is active at a time, and it may be a remote one. A host uses each kind of remote
@@ -203,7 +203,7 @@ def _add_remote_services(
     )
 
 
-def exclude_hosts(
+def exclude_hosts_from_configuration(
     configuration: schema.CryptographyConfiguration, names: Collection[str]
 ) -> schema.CryptographyConfiguration:
     """Return a front end's configuration without the services of the named hosts."""

@@ -107,8 +107,8 @@ def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: li
 
 
 def _use_remote_modules(
-    region: schema.RegionWithDatabaseConfiguration, modules: list[str]
-) -> schema.RegionWithDatabaseConfiguration:
+    region: schema.ServedRegionConfiguration, modules: list[str]
+) -> schema.ServedRegionConfiguration:
     """Return a region's configuration with the addresses of the security modules in other pods.
 
     If events are enabled, it also gets the address of the event reader in each of those pods.

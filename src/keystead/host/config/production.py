@@ -26,16 +26,16 @@ INSTALL_STAGING_DIRECTORY: Final = "incoming"
 """Name of the temporary data directory, inside the state directory, from which ``keystead init`` installs files."""
 RUNTIME_DIRECTORY: Final = Path("/run/keystead")
 DOMAIN_DIRECTORY: Final = STATE_DIRECTORY / "domain"
-REPOSITORY_DIRECTORY: Final = STATE_DIRECTORY / "repository"
+KEY_REPOSITORY_DIRECTORY: Final = STATE_DIRECTORY / "repository"
 """Directory of the SQLite database and of the other files that SQLite creates beside it."""
-SQLITE_FILE: Final = REPOSITORY_DIRECTORY / "keystead.sqlite"
+SQLITE_FILE: Final = KEY_REPOSITORY_DIRECTORY / "keystead.sqlite"
 PASSWORD_FILE: Final = "pgpass"  # noqa: S105 - the name of a file
 """The PostgreSQL password file, in the directory of each service that uses the database."""
 OBJECT_STORE_CREDENTIALS_FILE: Final = "object-store"
 """File with the access key for the object store, in the directory of the storage service."""
 HSM_PIN_FILE: Final = "pin"
 """File with the PIN of a hardware security module, in the directory of its device service."""
-HSM_SERVICE_DOMAIN_ID_FILE: Final = "domain"
+DOMAIN_ID_FILE_OF_HSM_SERVICE: Final = "domain"
 """File with the domain ID, in the directory of a device service."""
 CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
 CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE / "tls.key"
@@ -134,8 +134,8 @@ def describe_state_directory(service_name: str) -> DirectoryOwnership:
 DOMAIN_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
     DOMAIN_DIRECTORY, "keystead-coordinator", "keystead-to-domain", 0o2775, 0o644
 )
-REPOSITORY_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
-    REPOSITORY_DIRECTORY, "keystead-coordinator", "keystead-to-repository", 0o2770, 0o660
+KEY_REPOSITORY_OWNERSHIP: Final = DirectoryOwnership(
+    KEY_REPOSITORY_DIRECTORY, "keystead-coordinator", "keystead-to-repository", 0o2770, 0o660
 )
 
 OWNERSHIP_OF_AUDIT_SOCKETS: Final = DirectoryOwnership(
@@ -268,7 +268,7 @@ def strip_credentials_from_url(url: str) -> str:
 def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struct]:
     """Return the configuration of each service of the host, by name."""
     paths = replace(_PRODUCTION_LAYOUT_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PRODUCTION_LAYOUT_PATHS
-    region = schema.RegionWithDatabaseConfiguration(
+    region = schema.ServedRegionConfiguration(
         region=choices.region,
         domain_directory=str(DOMAIN_DIRECTORY),
         domain=choices.domain,
@@ -397,6 +397,6 @@ def _configure_device(module: str, device: schema.HardwareSecurityModule) -> sch
     return service_table.configure_hsm_service(
         module,
         replace(device, pin_file=str(directory / HSM_PIN_FILE)),
-        directory / HSM_SERVICE_DOMAIN_ID_FILE,
+        directory / DOMAIN_ID_FILE_OF_HSM_SERVICE,
         _PRODUCTION_LAYOUT_PATHS,
     )

@@ -38,7 +38,7 @@ def compute_rates(configured: Mapping[str, float], front_ends: int = 1) -> dict[
     }
 
 
-def compute_shared_rate(configured: Mapping[str, float], quota: str) -> float:
+def compute_rate_of_shared_quota(configured: Mapping[str, float], quota: str) -> float:
     """Return the rate limit of a quota that several operations share; raises UsageError for an invalid quota."""
     _check_rates(configured)
     return _choose_rate(configured, quota, SHARED_QUOTA_RATES[quota])

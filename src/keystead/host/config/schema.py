@@ -29,19 +29,19 @@ HOST_AND_PORT_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45
 """``HOST`` or ``HOST:PORT``, as in a URL."""
 
 T = TypeVar("T")
-SET_BY_KEYSTEAD_UP_ANNOTATION: Final = "set by keystead up"
-SetByUp: TypeAlias = Annotated[T, SET_BY_KEYSTEAD_UP_ANNOTATION]
+SET_BY_UP_COMMAND_ANNOTATION: Final = "set by keystead up"
+SetByUp: TypeAlias = Annotated[T, SET_BY_UP_COMMAND_ANNOTATION]
 """Marks an optional field that ``keystead up`` sets at each start. Edits of other optional fields are preserved."""
 
 
-class _MonitoredConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class _BaseServiceConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The fields that the configurations of all services share."""
 
     monitoring: SetByUp[str | None] = None
     """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
 
 
-class AuditTrailConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class AuditTrailConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Fields of every service that has an audit trail."""
 
     audit_listen: SetByUp[str | None] = None
@@ -105,7 +105,7 @@ class TrustedRegionsConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fi
     """One for each other region."""
 
 
-class CoordinatorConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class CoordinatorConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the coordinator."""
 
     listen: str
@@ -157,7 +157,7 @@ class RegionConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """Addresses of modules on other hosts, used when those in ``modules`` are down or busy; reloaded at runtime."""
 
 
-class RegionWithDatabaseConfiguration(RegionConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class ServedRegionConfiguration(RegionConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A region whose keys a front end serves: the fields above, and these."""
 
     repository: str
@@ -205,12 +205,12 @@ class AuthenticationConfiguration(AuditTrailConfiguration, frozen=True, forbid_u
     """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 
-class CryptographyConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class CryptographyConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of a front end of the cryptography service."""
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission serve in each domain."""
-    regions: list[RegionWithDatabaseConfiguration]
+    regions: list[ServedRegionConfiguration]
     """Regions that are served, each with its own domain and key repository."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""
@@ -246,12 +246,12 @@ class CryptographyConfiguration(_MonitoredConfiguration, frozen=True, forbid_unk
     """Number of cores of the host, or 0 for all usable ones; the front end runs one process per two cores."""
 
 
-class StorageConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class StorageConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the storage service, an S3 endpoint that encrypts what it stores."""
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission serve in each domain."""
-    regions: list[RegionWithDatabaseConfiguration]
+    regions: list[ServedRegionConfiguration]
     """Regions that are served, each with its own domain and key repository."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""
@@ -287,7 +287,7 @@ class StorageConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
 
 
-class IdentityConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the identity service, the endpoint of AWS STS and AWS IAM."""
 
     operator_key: str
@@ -320,12 +320,12 @@ class IdentityConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown
     """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for others are rejected; empty accepts all."""
 
 
-class KmipConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class KmipConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the KMIP service."""
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission kmip."""
-    regions: Annotated[list[RegionWithDatabaseConfiguration], msgspec.Meta(min_length=1, max_length=1)]
+    regions: Annotated[list[ServedRegionConfiguration], msgspec.Meta(min_length=1, max_length=1)]
     """The one region whose keys protect the KMIP objects."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""
@@ -357,7 +357,7 @@ TLS_SERVER_CONFIGURATIONS: Final = (KmipConfiguration,)
 """Those of the TLS servers in the table of services, which all use modules and an authentication service."""
 
 
-class FetcherConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class IssuerKeyFetcherConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the fetcher, which gets the keys of identity providers."""
 
     listen: str
@@ -372,7 +372,7 @@ class FetcherConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_
     """For each of the ``hosts`` that requires a bearer token, the file that contains it; read for each request."""
 
 
-class DatabaseConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class DatabaseConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the database agent, which ``keystead init --own-database`` and ``keystead join`` write."""
 
     directory: str
@@ -393,7 +393,7 @@ class DatabaseConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown
     """Whether members of the process's group may connect to its sockets; otherwise only its user may."""
 
 
-class KeyStoresConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class KeyStoresConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the key store service."""
 
     directory: str
@@ -422,7 +422,7 @@ class KeyStoresConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknow
     """Port on the loopback address for Prometheus metrics; none by default."""
 
 
-class MetricsConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class MetricsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the metrics exporter."""
 
     port: int
@@ -435,7 +435,7 @@ class MetricsConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class AuditConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class AuditConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the archiver of audit trails."""
 
     directory: str
@@ -457,7 +457,7 @@ class AuditConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fi
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
 
 
-class EventsConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class EventsConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the event reader."""
 
     directory: str
@@ -508,7 +508,7 @@ class KeyStoreBackends(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Timeout for a proxy's response, in seconds."""
 
 
-class LinkConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True):
+class LinkConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the link process, which joins this host with others."""
 
     operator_key: str

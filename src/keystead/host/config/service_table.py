@@ -133,7 +133,7 @@ def configure_module(
         name=name,
         directory=str(paths.state / name),
         listen=paths.address(name),
-        pin=str(paths.state / service_names.locate_pinned_domain_id_file(name)),
+        pin=str(paths.state / service_names.locate_domain_id_file_of_module(name)),
         strict=paths.has_separate_users and settings.strict,
         group_may_connect=paths.has_separate_users,
         root_slot=root_slot,
@@ -179,7 +179,7 @@ def configure_hsm_service(
 
 
 def configure_coordinator(
-    region: config_schema.RegionWithDatabaseConfiguration, paths: LayoutPaths, name: str = ""
+    region: config_schema.ServedRegionConfiguration, paths: LayoutPaths, name: str = ""
 ) -> config_schema.CoordinatorConfiguration:
     """Return the configuration of a region's coordinator.
 
@@ -233,9 +233,9 @@ def configure_authentication(
 
 def configure_jwks_fetcher(
     settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
-) -> config_schema.FetcherConfiguration:
+) -> config_schema.IssuerKeyFetcherConfiguration:
     """Return the configuration of the fetcher, the service that downloads the public keys of identity providers."""
-    return config_schema.FetcherConfiguration(
+    return config_schema.IssuerKeyFetcherConfiguration(
         listen=paths.address(service_names.JWKS_FETCHER_SERVICE),
         hosts=list(settings.issuer_hosts),
         group_may_connect=paths.has_separate_users,
@@ -245,7 +245,7 @@ def configure_jwks_fetcher(
 
 def configure_front_end(
     settings: HostSettings,
-    regions: Sequence[config_schema.RegionWithDatabaseConfiguration],
+    regions: Sequence[config_schema.ServedRegionConfiguration],
     paths: LayoutPaths,
     listener: int | None = None,
 ) -> config_schema.CryptographyConfiguration:
@@ -270,7 +270,7 @@ def configure_front_end(
 
 def configure_storage(
     settings: HostSettings,
-    regions: Sequence[config_schema.RegionWithDatabaseConfiguration],
+    regions: Sequence[config_schema.ServedRegionConfiguration],
     paths: LayoutPaths,
     *,
     object_store: str,
@@ -325,7 +325,7 @@ def configure_identity_service(
 
 
 def configure_kmip(
-    settings: HostSettings, region: config_schema.RegionWithDatabaseConfiguration, paths: LayoutPaths
+    settings: HostSettings, region: config_schema.ServedRegionConfiguration, paths: LayoutPaths
 ) -> config_schema.KmipConfiguration:
     """Return the configuration of the KMIP service."""
     kmip = settings.kmip or TlsServerSettings(port=config_schema.KMIP_PORT)
@@ -349,7 +349,7 @@ def configure_kmip(
 def configure_key_stores(
     settings: HostSettings,
     backing: Path,
-    region: config_schema.RegionWithDatabaseConfiguration,
+    region: config_schema.ServedRegionConfiguration,
     database_url: str,
     paths: LayoutPaths,
     authentication: str,
@@ -428,9 +428,9 @@ class Service(msgspec.Struct, frozen=True):
     schema: type[msgspec.Struct]
     enabled_by: str = ""
     """The ``HostSettings`` field that enables the service when it is set; empty if the service is not optional."""
-    configure: (
-        Callable[[HostSettings, config_schema.RegionWithDatabaseConfiguration, LayoutPaths], msgspec.Struct] | None
-    ) = None
+    configure: Callable[[HostSettings, config_schema.ServedRegionConfiguration, LayoutPaths], msgspec.Struct] | None = (
+        None
+    )
     """Builds its configuration; None if each deployment layout builds it itself, because more arguments are needed."""
     user_id: int | None = None
     """ID of its user and group in containers. IDs never change, because they are stored on volumes."""
@@ -578,7 +578,7 @@ _SERVICE_DEFINITIONS: Final = (
     ),
     Service(
         service_names.JWKS_FETCHER_SERVICE,
-        config_schema.FetcherConfiguration,
+        config_schema.IssuerKeyFetcherConfiguration,
         enabled_by="issuer_hosts",
         configure=configure_jwks_fetcher,
         user_id=7626,

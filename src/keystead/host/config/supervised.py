@@ -32,7 +32,7 @@ from keystead.host.terminal import try_print_message
 
 _TRUSTED_REGIONS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
-_PATHS_FOR_KEYSTEAD_UP: Final = service_table.LayoutPaths(
+_PATHS_USED_BY_UP_COMMAND: Final = service_table.LayoutPaths(
     state=Path(),
     domain=DOMAIN_DIRECTORY,
     address=service_names.format_socket_address,
@@ -63,13 +63,13 @@ class RegionSpec(msgspec.Struct, frozen=True):
 
     def build_shared_configuration(
         self, *, key_stores: bool = False, events: bool = False
-    ) -> schema.RegionWithDatabaseConfiguration:
+    ) -> schema.ServedRegionConfiguration:
         """Return this region's settings for use by a service that all regions share.
 
         Such a service runs in the data directory, so the paths are relative to that directory.
         """
         directory = self.location.directory
-        return schema.RegionWithDatabaseConfiguration(
+        return schema.ServedRegionConfiguration(
             region=self.location.region,
             domain_directory=str(directory / DOMAIN_DIRECTORY),
             domain=self.domain,
@@ -83,7 +83,7 @@ class RegionSpec(msgspec.Struct, frozen=True):
             else "",
         )
 
-    def build_local_configuration(self) -> schema.RegionWithDatabaseConfiguration:
+    def build_local_configuration(self) -> schema.ServedRegionConfiguration:
         """Return the region's configuration with paths relative to its own directory, for services that run there."""
         return replace(self, location=RegionDirectory(self.location.region, Path())).build_shared_configuration()
 
@@ -97,24 +97,24 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
     module = _prepare_process(
         name,
         service_names.SECURITY_MODULE,
-        service_table.configure_module(name, root_slot, plan, _PATHS_FOR_KEYSTEAD_UP),
+        service_table.configure_module(name, root_slot, plan, _PATHS_USED_BY_UP_COMMAND),
         location,
     )
-    return (prepare_device(name, location), module) if root_slot == "pkcs11" else (module,)
+    return (prepare_hsm_service(name, location), module) if root_slot == "pkcs11" else (module,)
 
 
-def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
+def prepare_hsm_service(module: str, location: RegionDirectory) -> ProcessSpec:
     """Write the configuration of the service that accesses a security module's HSM, and return the process to start."""
     device = load(location.directory / module / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
     configuration = service_table.configure_hsm_service(
-        module, device, service_names.locate_pinned_domain_id_file(module), _PATHS_FOR_KEYSTEAD_UP
+        module, device, service_names.locate_domain_id_file_of_module(module), _PATHS_USED_BY_UP_COMMAND
     )
     return _prepare_process(
         service_names.format_device_service_name(module), service_names.HSM_SERVICE_PREFIX, configuration, location
     )
 
 
-def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
+def write_trusted_regions_file(regions: Sequence[RegionSpec]) -> None:
     """Write the file that tells each region's modules which domains hold the keys of the other regions."""
     for region in regions:
         directory = region.location.directory
@@ -132,7 +132,7 @@ def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
 
 def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
     """Write the configuration of a region's coordinator, and return the process to start."""
-    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS_FOR_KEYSTEAD_UP)
+    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS_USED_BY_UP_COMMAND)
     return _prepare_process(
         service_names.COORDINATOR_SERVICE, service_names.COORDINATOR_SERVICE, configuration, served.location
     )
@@ -157,10 +157,10 @@ def _list_enabled_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> 
 
 
 def _configure_service(
-    service: Service, served: RegionSpec, plan: StartupPlan, regions: Sequence[RegionSpec]
+    service: Service, own_region: RegionSpec, plan: StartupPlan, regions: Sequence[RegionSpec]
 ) -> msgspec.Struct:
     """Return the configuration of a service that runs in the directory of ``own_region``."""
-    region, database = served.build_local_configuration(), served.repository or ""
+    region, database = own_region.build_local_configuration(), own_region.repository or ""
     all_regions = [
         other.build_shared_configuration(key_stores=plan.key_stores is not None, events=plan.events)
         for other in regions
@@ -168,27 +168,30 @@ def _configure_service(
     configuration: msgspec.Struct
     match service.name:
         case _ if service.configure is not None:
-            configuration = service.configure(plan, region, _PATHS_FOR_KEYSTEAD_UP)
+            configuration = service.configure(plan, region, _PATHS_USED_BY_UP_COMMAND)
         case service_names.AUTHENTICATION_SERVICE:
             key = f"{service_names.locate_operator_key(service_names.KEY_STORE_SERVICE)}.pub"
             keys = [str(other.location.directory / key) for other in regions if plan.key_stores is not None]
             configuration = service_table.configure_authentication(
-                plan, all_regions, database, _PATHS_FOR_KEYSTEAD_UP, keys
+                plan, all_regions, database, _PATHS_USED_BY_UP_COMMAND, keys
             )
         case service_names.FRONT_END_SERVICE:
-            configuration = service_table.configure_front_end(plan, all_regions, _PATHS_FOR_KEYSTEAD_UP, plan.listener)
+            configuration = service_table.configure_front_end(
+                plan, all_regions, _PATHS_USED_BY_UP_COMMAND, plan.listener
+            )
         case service_names.KEY_STORE_SERVICE if plan.key_stores is not None:
             authentication = (
-                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION_SERVICE, served.location.directory)}.sock"
+                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION_SERVICE, own_region.location.directory)}."
+                "sock"
             )
             configuration = service_table.configure_key_stores(
-                plan, plan.key_stores, region, database, _PATHS_FOR_KEYSTEAD_UP, authentication
+                plan, plan.key_stores, region, database, _PATHS_USED_BY_UP_COMMAND, authentication
             )
         case service_names.STORAGE_SERVICE if plan.storage is not None and plan.object_store is not None:
             storage = service_table.configure_storage(
                 replace(plan, port=plan.storage.port),
                 all_regions,
-                _PATHS_FOR_KEYSTEAD_UP,
+                _PATHS_USED_BY_UP_COMMAND,
                 object_store=plan.object_store,
                 known_as=plan.known_as,
                 listener=plan.storage.listener,
@@ -197,11 +200,11 @@ def _configure_service(
         case service_names.IDENTITY_SERVICE if plan.identity is not None:
             settings = replace(plan, port=plan.identity.port)
             configuration = service_table.configure_identity_service(
-                settings, region, _PATHS_FOR_KEYSTEAD_UP, plan.identity.listener
+                settings, region, _PATHS_USED_BY_UP_COMMAND, plan.identity.listener
             )
         case service_names.METRICS_SERVICE if plan.metrics_port is not None:
             configuration = service_table.configure_metrics(
-                plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS_FOR_KEYSTEAD_UP
+                plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS_USED_BY_UP_COMMAND
             )
         case _:
             raise NotImplementedError(f"keystead up cannot configure the service {service.name}")

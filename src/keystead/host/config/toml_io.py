@@ -50,10 +50,10 @@ def _parse_toml(content: bytes) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise tomllib.TOMLDecodeError(f"{error}{_name_offending_character(text, error)}") from None
+        raise tomllib.TOMLDecodeError(f"{error}{_describe_non_ascii_character_at_error(text, error)}") from None
 
 
-def _name_offending_character(text: str, error: tomllib.TOMLDecodeError) -> str:
+def _describe_non_ascii_character_at_error(text: str, error: tomllib.TOMLDecodeError) -> str:
     """Return the name of the character at the position of the error, if it is not ASCII."""
     position = _ERROR_POSITION_PATTERN.search(str(error))
     if position is None:

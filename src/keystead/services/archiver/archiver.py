@@ -16,7 +16,7 @@ from keystead.core.ports import Disk, Network
 from keystead.errors import FormatError, PeerUnavailable, Refusal, TrailBroken
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.archiver.archives import Archive, choose_next_trail_name, select_trail_names
+from keystead.services.archiver.archives import Archive, choose_next_trail_name, filter_valid_trail_names
 from keystead.services.archiver.module_trail import ModuleTrailClient
 
 POLL_INTERVAL_SECONDS: Final = 5.0
@@ -95,14 +95,14 @@ class ArchivedTrail:
             with suppress(TrailBroken):
                 verified, reader = _verify_audit_file(self._reader, content)
         if not verified:
-            self._begin_trail(module)
+            self._choose_name_for_new_trail(module)
             verified, reader = _verify_audit_file(TrailReader(), content)
         self._archive.store(self._trails[-1], part, verified)
         self.last_archived_part, self._reader = part, reader
         if reader is None:
             self._report("trail_damaged", module=module.hex(), part=part, reason="see keystead audit verify")
 
-    def _begin_trail(self, module: bytes) -> None:
+    def _choose_name_for_new_trail(self, module: bytes) -> None:
         """Choose the name of a new trail in the archive."""
         self._trails = _filter_audit_trails_by_module(module, self._archive.list_trails())
         if self._trails and not self._archive.list_audit_file_numbers(self._trails[-1]):
@@ -137,7 +137,7 @@ class ArchivedTrail:
 
 
 def _filter_audit_trails_by_module(module: bytes, trails: Iterable[str]) -> list[str]:
-    return [trail for trail in select_trail_names(trails) if trail.startswith(module.hex())]
+    return [trail for trail in filter_valid_trail_names(trails) if trail.startswith(module.hex())]
 
 
 def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:

@@ -47,7 +47,7 @@ class DirectoryArchive:
 
     def list_trails(self) -> list[str]:
         """Return the names of all audit trails."""
-        return select_trail_names(path.name for path in self._directory.iterdir())
+        return filter_valid_trail_names(path.name for path in self._directory.iterdir())
 
     def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
@@ -71,7 +71,7 @@ class DirectoryArchive:
         if existing is None:
             disk.write(format_audit_file_name(part), content)
         else:
-            require_same_content(existing, content, trail, part)
+            require_identical_audit_files(existing, content, trail, part)
 
     def _require_mounted(self) -> None:
         """Raise FileNotFoundError if the archive's directory is missing, as it is while its disk is not mounted."""
@@ -84,7 +84,7 @@ def format_audit_file_name(part: int) -> str:
     return f"{part:010}.log"
 
 
-def select_trail_names(names: Iterable[str]) -> list[str]:
+def filter_valid_trail_names(names: Iterable[str]) -> list[str]:
     """Return the directory names that are valid names of audit trails, sorted by module and then oldest first."""
     parsed = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL_NAME_PATTERN.fullmatch, names) if match]
     return [name for _, _, name in sorted(parsed)]
@@ -98,13 +98,13 @@ def parse_audit_file_numbers(names: Iterable[str], first: int) -> list[int]:
 
 def choose_next_trail_name(module: bytes, trails: Iterable[str]) -> str:
     """Return the name for a module's next audit trail, given the names of all existing trails."""
-    taken = [name for name in select_trail_names(trails) if name.startswith(module.hex())]
+    taken = [name for name in filter_valid_trail_names(trails) if name.startswith(module.hex())]
     if not taken:
         return module.hex()
     return f"{module.hex()}-{int(taken[-1].partition('-')[2] or 1) + 1}"
 
 
-def require_same_content(existing: bytes, content: bytes, trail: str, part: int) -> None:
+def require_identical_audit_files(existing: bytes, content: bytes, trail: str, part: int) -> None:
     """Raise TrailBroken unless the archived file is identical to the one being stored."""
     if existing != content:
         raise TrailBroken(

@@ -38,7 +38,7 @@ class BucketArchive:
         directories = (
             entry["Prefix"] for page in self._list_pages(self._prefix) for entry in page.get("CommonPrefixes", ())
         )
-        return archives.select_trail_names(
+        return archives.filter_valid_trail_names(
             directory.removeprefix(self._prefix).rstrip("/") for directory in directories
         )
 
@@ -75,7 +75,7 @@ class BucketArchive:
                     Bucket=self._bucket, Key=self._make_object_key(trail, part), Body=content, IfNoneMatch="*"
                 )
         except _AlreadyThereError:
-            archives.require_same_content(self.read(trail, part), content, trail, part)
+            archives.require_identical_audit_files(self.read(trail, part), content, trail, part)
 
     def _make_object_key(self, trail: str, part: int) -> str:
         return f"{self._prefix}{trail}/{archives.format_audit_file_name(part)}"

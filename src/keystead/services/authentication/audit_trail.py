@@ -12,23 +12,23 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.core.audit.identity_events import (
-    HOST_USER_PREFIX,
     IDENTITY_STORE_RESOURCE,
+    OS_USER_NAME_PREFIX,
     IdentityAuditEvent,
-    build_host_event,
-    build_identity_block,
+    build_audit_block_from_events,
+    build_event_for_local_action,
 )
 from keystead.core.audit.writing import MultiProcessAuditTrail, OperatorKeySigner
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_change_in_history
-from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
+from keystead.core.identities.history import MIN_FORMAT_LEVEL_FOR_HISTORY
 from keystead.core.identities.store import AuditTrailPosition, IdentityStore, set_audit_trail_position
 from keystead.core.ports import AppendOnlyLog, Clock, LockableDirectory, LogDiskUsage
 from keystead.errors import NeedsHigherLevel, NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.reconciling import PendingMerge
+from keystead.services.authentication.reconciling import PendingIdentityStoreMerge
 
 _EVENT_ID_BYTES: Final = 16
 
@@ -42,7 +42,7 @@ _REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
 
 def _compute_required_free_bytes(event: IdentityAuditEvent, disk_size: int) -> float:
     """Return how many bytes must be free for this event to be recorded."""
-    if event.standing.principal.startswith(HOST_USER_PREFIX):
+    if event.standing.principal.startswith(OS_USER_NAME_PREFIX):
         return 0
     reserve = min(RESERVED_DISK_SPACE_BYTES, _MAX_RESERVED_FRACTION_OF_DISK * disk_size)
     # Revocations get only half of the reserve, because a user could fill it by deactivating and activating an access
@@ -78,13 +78,13 @@ class IdentityAuditTrail:
         Raises NotWrittenDown if the write fails, or if the events would use disk space that is reserved for revoking
         access.
         """
-        with self._lock_and_catch_up() as trail:
+        with self._lock_and_seek_to_end() as trail:
             usage = self._log.get_disk_usage()
             if any(usage.free < _compute_required_free_bytes(event, usage.disk) for event in events):
                 raise NotWrittenDown(
                     f"the disk is almost full: its last {usage.free} free bytes are reserved for revoking access"
                 )
-            trail.record(build_identity_block(events, self._clock.now()))
+            trail.record(build_audit_block_from_events(events, self._clock.now()))
             trail.sign()
 
     def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
@@ -94,7 +94,7 @@ class IdentityAuditTrail:
         NeedsHigherLevel at those levels if the new store contains client certificates or issuer settings that version
         0.3 cannot read.
         """
-        if before.history is None and self._level() < HISTORY_FORMAT_LEVEL:
+        if before.history is None and self._level() < MIN_FORMAT_LEVEL_FOR_HISTORY:
             if any(issuer.needs_format_level_4 for issuer in after.issuers):
                 raise NeedsHigherLevel(
                     "Keystead 0.3 cannot read this issuer's settings. Run keystead upgrade finish first."
@@ -111,12 +111,12 @@ class IdentityAuditTrail:
 
         This method locks the trail and prepares it for writing. Raises NotWrittenDown if that fails.
         """
-        with self._lock_and_catch_up() as trail:
+        with self._lock_and_seek_to_end() as trail:
             uses, digest = trail.record_count_and_last_digest
             return AuditTrailPosition(self.operator, uses, digest) if uses else None
 
     @contextmanager
-    def _lock_and_catch_up(self) -> Iterator[MultiProcessAuditTrail]:
+    def _lock_and_seek_to_end(self) -> Iterator[MultiProcessAuditTrail]:
         """Lock the audit trail, and advance to its end, because other processes may have appended records."""
         try:
             with _lock_directory(self._lock(), patient=True):
@@ -137,7 +137,7 @@ def _lock_directory(disk: LockableDirectory, *, patient: bool) -> Iterator[None]
         disk.unlock()
 
 
-class AuditTrailViewForArchiver(MultiProcessAuditTrail):
+class ArchivableAuditTrail(MultiProcessAuditTrail):
     """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
     def __init__(
@@ -205,13 +205,13 @@ class ChangeRecorder:
         self._trail = trail
         self._event = event
 
-    def add_history_and_audit_position(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
+    def add_change_metadata_to_store(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
         """Add the change history and the audit trail's current position to an identity store before it is written."""
         return set_audit_trail_position(
             self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_current_position()
         )
 
-    def record_merge(self, merge: PendingMerge) -> None:
+    def record_identity_store_merge(self, merge: PendingIdentityStoreMerge) -> None:
         """Record a merge with another host's identity store as an event of this service, if the trail is writable.
 
         The merge goes ahead even if it cannot be recorded. A full disk must not keep revocations from reaching this
@@ -220,7 +220,9 @@ class ChangeRecorder:
         digest = sha256(merge.sealed)
         state = {"generation": str(merge.generation), "sha256": digest.hex(), "conflicts": ", ".join(merge.conflicts)}
         concerned = {**describe_differences(merge.before, merge.after)}
-        event = build_host_event(digest[:_EVENT_ID_BYTES], "authentication", "merge-register", self._trail.operator)
+        event = build_event_for_local_action(
+            digest[:_EVENT_ID_BYTES], "authentication", "merge-register", self._trail.operator
+        )
         with suppress(NotWrittenDown):
             self._trail.record(
                 replace(

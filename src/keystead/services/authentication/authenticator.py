@@ -68,7 +68,7 @@ class AuthenticationProofKey(msgspec.Struct, frozen=True):
     """The position of the token among those of all regions."""
 
 
-class AuthenticatedRequestProperties(msgspec.Struct, frozen=True, gc=False):
+class CacheableRequestContext(msgspec.Struct, frozen=True, gc=False):
     """The properties of a request that its proof states, and that typically repeat across a client's requests.
 
     Part of the key under which the encoded claims are cached.
@@ -167,7 +167,7 @@ class Authenticator:
         self,
         request: AuthenticationRequest,
         audience: OperatorId,
-        vouchers: Mapping[str, AuthenticationProofKey],
+        mac_keys: Mapping[str, AuthenticationProofKey],
         now: int,
     ) -> AuthenticationSuccess | RequestDenial:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
@@ -193,8 +193,8 @@ class Authenticator:
             credential.access_key_id, credential.session, authorization.service, authorization.region, now
         )
         region = request.other_region or authorization.region
-        voucher = vouchers.get(region)
-        if voucher is None:
+        mac_key = mac_keys.get(region)
+        if mac_key is None:
             return MODULES_UNREACHABLE_ERROR
         signature = b""
         if (
@@ -202,13 +202,13 @@ class Authenticator:
         ):  # only KMS requests, which modules verify, need the signature
             signature = CLIENT_SIGNATURE_CODEC.encode(extract_client_signature(claim, credential.public))
         request_id = self._request_ids.generate()
-        proof = voucher.prover.issue_proof(
+        proof = mac_key.prover.issue_proof(
             shared_claims, request_id, claim.body_digest, now, now + PROOF_LIFETIME_MS, signature
         )
-        return AuthenticationSuccess(proof, voucher.index, credential.holder.account, Region(region))
+        return AuthenticationSuccess(proof, mac_key.index, credential.holder.account, Region(region))
 
     def authenticate_kmip_client(
-        self, request: KmipRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
+        self, request: KmipRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
     ) -> AuthenticationSuccess | RequestDenial:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
@@ -222,10 +222,10 @@ class Authenticator:
         holder = self.credentials.find_certificate_holder(request.fingerprint, now)
         if holder is None:
             return RequestDenial("UnrecognizedClientException", "The certificate is not registered, or has expired.")
-        voucher = vouchers.get(request.region)
-        if voucher is None:
+        mac_key = mac_keys.get(request.region)
+        if mac_key is None:
             return MODULES_UNREACHABLE_ERROR
-        context = AuthenticatedRequestProperties(
+        context = CacheableRequestContext(
             region=request.region,
             target=request.action.encode(),
             audience=audience,
@@ -237,15 +237,15 @@ class Authenticator:
             via_service=VIA_SERVICE_VALUE_FOR_KMIP,
         )
         claims, request_id = _build_encoded_caller_claims(holder, context), self._request_ids.generate()
-        proof = voucher.prover.issue_proof(claims, request_id, request.body_digest, now, now + PROOF_LIFETIME_MS)
-        return AuthenticationSuccess(proof, voucher.index, holder.account, Region(request.region))
+        proof = mac_key.prover.issue_proof(claims, request_id, request.body_digest, now, now + PROOF_LIFETIME_MS)
+        return AuthenticationSuccess(proof, mac_key.index, holder.account, Region(request.region))
 
 
 def _collect_request_properties(
     claim: UnverifiedRequest, credential: Credential, request: AuthenticationRequest, audience: OperatorId, now: int
-) -> AuthenticatedRequestProperties:
+) -> CacheableRequestContext:
     mfa_time = credential.mfa_time
-    return AuthenticatedRequestProperties(
+    return CacheableRequestContext(
         claim.template.authorization.region,
         claim.target,
         audience,
@@ -268,7 +268,7 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
 
 
 @lru_cache(_MAX_CACHED_CLAIMS)
-def _build_encoded_caller_claims(holder: AccessKeyHolder, proof_context: AuthenticatedRequestProperties) -> bytes:
+def _build_encoded_caller_claims(holder: AccessKeyHolder, proof_context: CacheableRequestContext) -> bytes:
     """Encode the facts about a caller and its connection that repeat across requests, for the security modules."""
     action = (
         STS_SIGNING_NAME if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))

@@ -9,10 +9,10 @@ from typing import Final
 from keystead.core.ports import LockableDirectory, Randomness
 from keystead.errors import ConflictError
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer, fetch_sealed_store
+from keystead.persistence.sealed_file import MAX_FILE_GENERATION_NUMBER, SealedFile
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer, fetch_encrypted_file
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
+from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.reconciling import IdentityStoreReconciler
 
 _CONFLICT_ERROR_CODE: Final = "ConcurrentModification"
@@ -25,7 +25,7 @@ def lock_for_change(
     randomness: Randomness,
     database: str,
     recorder: ChangeRecorder,
-    cache: SnapshotCache | None = None,
+    cache: IdentityStoreCache | None = None,
 ) -> Iterator[CredentialStore]:
     """Hold the identity store's lock during a ``with`` block, and yield the newest version of the store.
 
@@ -40,13 +40,15 @@ def lock_for_change(
         credentials = CredentialStore(disk, randomness, cache)
         if database:
             asyncio.run(
-                _synchronize_store_with_database(database, IdentityStoreReconciler(credentials, recorder.record_merge))
+                _synchronize_store_with_database(
+                    database, IdentityStoreReconciler(credentials, recorder.record_identity_store_merge)
+                )
             )
             credentials.refresh()
         _install_change_hooks(
             credentials,
             recorder,
-            partial(_write_store_to_database, database, credentials.file) if database else _skip_writing_to_database,
+            partial(_write_store_to_database, database, credentials.file) if database else _publish_nothing,
         )
         credentials.file.destroy_old_key()
         yield credentials
@@ -55,7 +57,7 @@ def lock_for_change(
 
 
 @contextmanager
-def lock_identity_store_for_rollback(
+def lock_to_restore_old_version(
     disk: LockableDirectory, randomness: Randomness, database: str, recorder: ChangeRecorder
 ) -> Iterator[tuple[CredentialStore, int]]:
     """Lock the identity store, so that the caller can restore an older version.
@@ -73,9 +75,7 @@ def lock_identity_store_for_rollback(
         if database:
             shared_generation = asyncio.run(_read_store_version_from_database(database, credentials.file))
         publish = (
-            partial(_write_store_to_database, database, credentials.file, force=True)
-            if database
-            else _skip_writing_to_database
+            partial(_write_store_to_database, database, credentials.file, force=True) if database else _publish_nothing
         )
         _install_change_hooks(credentials, recorder, publish)
         yield credentials, shared_generation
@@ -96,13 +96,11 @@ def _install_change_hooks(
             recorder.record_failure(_CONFLICT_ERROR_CODE)
             raise
 
-    credentials.set_before_write_hook(
-        lambda stored: recorder.add_history_and_audit_position(credentials.current, stored)
-    )
+    credentials.set_before_write_hook(lambda stored: recorder.add_change_metadata_to_store(credentials.current, stored))
     credentials.file.publish = audit_and_publish
 
 
-def _skip_writing_to_database(_sealed: bytes, _generation: int) -> None:
+def _publish_nothing(_sealed: bytes, _generation: int) -> None:
     """Do nothing, because this host does not share its identity store."""
 
 
@@ -112,13 +110,13 @@ async def _read_store_version_from_database(url: str, file: SealedFile) -> int:
     Returns 0 for an implausibly high number, because continuing from there could exhaust the version numbers.
     """
     async with open_database_context(url) as database:
-        claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))
-    return claimed if claimed < MAX_GENERATION // 2 else 0
+        claimed = file.parse_generation_number(await fetch_encrypted_file(database, IDENTITY_STORE_NAME))
+    return claimed if claimed < MAX_FILE_GENERATION_NUMBER // 2 else 0
 
 
 async def _synchronize_store_with_database(url: str, reconciler: IdentityStoreReconciler) -> None:
     async with open_database_context(url) as database:
-        await reconciler.connect(database).synchronize()
+        await reconciler.create_database_synchronizer(database).synchronize()
 
 
 def _write_store_to_database(

@@ -17,7 +17,7 @@ from keystead.core.identities.store import (
     TrustedAuthenticationServices,
     needs_new_session_key,
 )
-from keystead.core.identities.store_index import StoreIndex
+from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, root_arn
@@ -29,7 +29,7 @@ from keystead.services.authentication.snapshot import AccessKeyHolder, Credentia
 from keystead.services.authentication.store_codec import StoreCodec
 from keystead.services.authentication.store_file import IdentityStoreFile
 
-MAX_RELOADS_BETWEEN_REFRESHES: Final = 32
+MAX_RELOADS_AFTER_FAILED_LOOKUPS: Final = 32
 """Limit for file reads caused by unknown credentials between two refreshes, so that bogus requests stay cheap."""
 
 
@@ -58,7 +58,7 @@ class CredentialReader(Protocol):
         """Return the client certificates that are valid now, in DER and sorted."""
 
 
-class SnapshotCache:
+class IdentityStoreCache:
     """Caches the two latest versions of the identity store, so that a process decodes and indexes each only once."""
 
     def __init__(self) -> None:
@@ -84,7 +84,7 @@ class CredentialStore(CredentialReader):
         self,
         disk: Disk,
         randomness: Randomness,
-        cache: SnapshotCache | None = None,
+        cache: IdentityStoreCache | None = None,
         read_file_stamp: Callable[[], object] | None = None,
     ) -> None:
         """Open the identity store. The first start creates its key.
@@ -96,12 +96,12 @@ class CredentialStore(CredentialReader):
         Raises SealError or FormatError if a file was tampered with, in which case the service must not start.
         """
         self._randomness = randomness
-        self._cache = cache or SnapshotCache()
+        self._cache = cache or IdentityStoreCache()
         self._store_file = IdentityStoreFile(disk, randomness, self._cache.codec, self._cache.add)
         self._read_file_stamp = read_file_stamp
         self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
         self._loading = threading.Lock()
-        self._extra_reads = MAX_RELOADS_BETWEEN_REFRESHES
+        self._extra_reads = MAX_RELOADS_AFTER_FAILED_LOOKUPS
         self._snapshot = self._open_snapshot(self.file.read_ciphertext())
         self.has_missed_change = False
 
@@ -117,7 +117,7 @@ class CredentialStore(CredentialReader):
         return self._snapshot.stored
 
     @property
-    def index(self) -> StoreIndex:
+    def identity_index(self) -> IdentityStoreIndex:
         """The lookup tables for the users, roles and policies that are currently in memory."""
         return self._snapshot.index
 
@@ -127,7 +127,7 @@ class CredentialStore(CredentialReader):
         return self._snapshot.index.stored
 
     @property
-    def contents_without_identities(self) -> IdentityStore:
+    def keys_and_settings(self) -> IdentityStore:
         """The loaded store without its users and roles: encryption keys, identity providers and the other fields."""
         return self._snapshot.without_identities
 
@@ -137,7 +137,7 @@ class CredentialStore(CredentialReader):
 
         The legacy format has only a single, fixed key.
         """
-        return self.file.uses_key_id_format(self._snapshot.sealed)
+        return self.file.has_key_id_in_header(self._snapshot.sealed)
 
     def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
@@ -159,12 +159,12 @@ class CredentialStore(CredentialReader):
         """
         self._store_file.finalize = finalize
 
-    def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
+    def read_services_trusted_with_keys(self, sealed: bytes) -> TrustedAuthenticationServices | None:
         """Decrypt an identity store, and return its list of the services that may have its encryption keys.
 
         Returns None for the legacy format, which has no such list.
         """
-        return self.decrypt_identity_store(sealed).holders if self.file.uses_key_id_format(sealed) else None
+        return self.decrypt_identity_store(sealed).holders if self.file.has_key_id_in_header(sealed) else None
 
     @property
     def file(self) -> SealedFile:
@@ -177,7 +177,7 @@ class CredentialStore(CredentialReader):
         Raises SealError or FormatError if the file was tampered with. In that case, the previously loaded version stays
         in use.
         """
-        self._extra_reads = MAX_RELOADS_BETWEEN_REFRESHES
+        self._extra_reads = MAX_RELOADS_AFTER_FAILED_LOOKUPS
         return self._load_if_changed()
 
     async def load_newest(self) -> None:
@@ -207,13 +207,13 @@ class CredentialStore(CredentialReader):
         self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
 
-    def save_all_except_identities(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
+    def save_keys_and_settings(self, updated: IdentityStore, now: int, *, replace_all: bool) -> None:
         """Save ``updated`` as the new identity store, but keep the current users and roles.
 
         If ``replace_all`` is set, all encryption keys are replaced. Otherwise, the key for session tokens is rotated if
         it has reached its maximum age.
         """
-        stored = replace(keys, identities=self.identities)
+        stored = replace(updated, identities=self.identities)
         if replace_all:
             self._store_file.replace_keys(stored, SealingKeyPurpose, now)
         elif needs_new_session_key(stored, now):
@@ -230,7 +230,7 @@ class CredentialStore(CredentialReader):
         stored = self.current
         self.save_new_version(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
-    def restore_old_version(self, older: IdentityStore, after: int, now: int) -> None:
+    def restore_old_version(self, older: IdentityStore, after_version: int, now: int) -> None:
         """Durably restore the identities and policies of an older version of the identity store.
 
         They are written as a new version with new encryption keys. Its version number is greater than
@@ -239,7 +239,7 @@ class CredentialStore(CredentialReader):
         present = self.current
         ended = revoke_old_sessions_on_reactivation(present.ended, present.identities, older.identities, now)
         stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
-        self._store_file.replace_keys(stored, SealingKeyPurpose, now, after=after)
+        self._store_file.replace_keys(stored, SealingKeyPurpose, now, after_version=after_version)
         self._load_if_changed()
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
@@ -255,7 +255,7 @@ class CredentialStore(CredentialReader):
         snapshot = self._snapshot
         found = snapshot.index.names.find_existing(named)
         if len(found) < len(named) and self._check_for_change(snapshot):
-            found = self.index.names.find_existing(named)
+            found = self.identity_index.names.find_existing(named)
         return found
 
     def get_account_policies(self, account: AccountId) -> tuple[str, ...]:
@@ -279,7 +279,7 @@ class CredentialStore(CredentialReader):
         users = [user for user, _ in self._snapshot.certificates.values()]
         return {user.arn: min(entry.expires for entry in user.certificates) for user in users}
 
-    def create_root(self, account: AccountId, policies: tuple[str, ...] = ()) -> tuple[str, str]:
+    def create_root_user(self, account: AccountId, policies: tuple[str, ...] = ()) -> tuple[str, str]:
         """Create and store an account's root user with an access key; return the key's id and secret.
 
         ``policies`` are the account's service control policies.
@@ -299,7 +299,7 @@ class CredentialStore(CredentialReader):
 
     def create_session_token(self, session: StsSession) -> str:
         """Encrypt a session into its session token. The service itself stores nothing about a session."""
-        return seal_session(session, self.contents_without_identities.session_keys, self._randomness)
+        return seal_session(session, self.keys_and_settings.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:
         """Return whether the identity store has changed on disk.

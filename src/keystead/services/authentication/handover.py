@@ -26,10 +26,10 @@ class LocalIdentityStore(Protocol):
         """The encrypted file of the identity store."""
 
     @property
-    def contents_without_identities(self) -> IdentityStore:
+    def keys_and_settings(self) -> IdentityStore:
         """The contents of the identity store other than users and roles, such as its encryption keys."""
 
-    def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
+    def read_services_trusted_with_keys(self, sealed: bytes) -> TrustedAuthenticationServices | None:
         """Decrypt an identity store, and return its list of the services that may have its encryption keys.
 
         Returns None for the legacy format, which has no such list.
@@ -67,7 +67,7 @@ class IdentityStorePeerHandler:
         signed = challenge + request.recipient
         self._authenticate_peer(request.operator, DomainSeparationLabel.REGISTER_KEY_REQUEST, signed, request.signature)
         file = self._store.file
-        if file.uses_key_id_format(file.ciphertext):
+        if file.has_key_id_in_header(file.ciphertext):
             raise NotPermitted("the requester runs Keystead 0.2, which cannot read the identity store's current format")
         key = file.key
         return authentication.IdentityStoreKeyResponse(
@@ -91,7 +91,7 @@ class IdentityStorePeerHandler:
         )
         sealed, current = self._store.file.read_ciphertext_and_key()
         sealed_store = key = b""
-        if sealed is not None and self._is_store_needed(sealed, request):
+        if sealed is not None and self._may_requester_be_outdated(sealed, request):
             sealed_store = sealed
             if derive_key_id(current) != request.key_id:
                 self._require_trusted_requester(request.operator, sealed)
@@ -102,9 +102,9 @@ class IdentityStorePeerHandler:
         )
         return authentication.IdentityStoreResponse(self._operator, sealed_store, key, signature)
 
-    def respond_to_key_store_service(
-        self, request: authentication.KeyStoreRegistryKeysRequest, challenge: bytes
-    ) -> authentication.KeyStoreRegistryKeysResponse:
+    def respond_with_registry_keys(
+        self, request: authentication.RegistryEncryptionKeysRequest, challenge: bytes
+    ) -> authentication.RegistryEncryptionKeysResponse:
         """Handle a key store service's request for the keys that encrypt its list of custom key stores.
 
         Raises SignatureError, or NotPermitted unless the requester is one of this host's key store services.
@@ -113,7 +113,7 @@ class IdentityStorePeerHandler:
             raise NotPermitted("the requester is not a key store service of this host")
         signed = challenge + request.recipient
         verify_ed25519(request.service, DomainSeparationLabel.KEY_STORE_KEYS_REQUEST, signed, request.signature)
-        keys = self._store.contents_without_identities.key_store_keys
+        keys = self._store.keys_and_settings.key_store_keys
         sealed = (
             encrypt_to_public_key(
                 request.recipient, DomainSeparationLabel.KEY_STORE_KEYS.value, SEALING_KEYS_CODEC.encode(keys)
@@ -121,16 +121,16 @@ class IdentityStorePeerHandler:
             if keys
             else b""
         )
-        unsigned = authentication.KeyStoreRegistryKeysResponse(self._operator, sealed)
+        unsigned = authentication.RegistryEncryptionKeysResponse(self._operator, sealed)
         signature = self._key.sign_ed25519(
             DomainSeparationLabel.KEY_STORE_KEYS, unsigned.encode_signed_content(request.recipient)
         )
-        return authentication.KeyStoreRegistryKeysResponse(self._operator, sealed, signature)
+        return authentication.RegistryEncryptionKeysResponse(self._operator, sealed, signature)
 
-    def _is_store_needed(self, sealed: bytes, request: authentication.IdentityStoreUpdateRequest) -> bool:
+    def _may_requester_be_outdated(self, sealed: bytes, request: authentication.IdentityStoreUpdateRequest) -> bool:
         if isinstance(request, authentication.IdentityStoreSyncRequest):
             return compute_fingerprint(sealed) != request.fingerprint
-        return self._store.file.parse_generation(sealed) > request.generation
+        return self._store.file.parse_generation_number(sealed) > request.generation
 
     def _authenticate_peer(
         self, requester: OperatorId, label: DomainSeparationLabel, signed: bytes, signature: bytes
@@ -148,7 +148,7 @@ class IdentityStorePeerHandler:
         The list may not include a new service yet. It may also reflect a service's removal from the domain before this
         host learns of that removal.
         """
-        holders = self._store.read_trusted_services(sealed)
+        holders = self._store.read_services_trusted_with_keys(sealed)
         if holders is not None and requester not in holders.operators:
             raise NotPermitted(
                 "the requester is not allowed to receive the identity store's key: "

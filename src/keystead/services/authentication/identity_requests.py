@@ -85,7 +85,7 @@ _EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType
 _MAX_AUDITED_ARN_CHARACTERS: Final = 200
 """The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
 _TARGET_HEADER: Final = "x-amz-target"
-_USER_AGENT_INDEX: Final = -1
+_USER_AGENT_POSITION_IN_HEADERS: Final = -1
 """The position of the User-Agent value among the headers that signature verification extracts."""
 
 
@@ -149,7 +149,7 @@ class IdentityRequestHandler:
             _reject_query_string_and_target_header(request, form)
             await self._credentials.load_newest()
             quota_charge = RequestQuotaMeter(self._limiter)
-            result = await self._run_operation_refreshing_jwks(form, request.signed, request_id, now, quota_charge)
+            result = await self._run_operation_with_jwks_retry(form, request.signed, request_id, now, quota_charge)
             body = rendering.render_response(service, form.action, self._render_result(result), text_id)
             quota_charge.count_response_bytes(len(body))
             self.verdict_counts[AUTHENTIC_VERDICT] += 1
@@ -168,9 +168,9 @@ class IdentityRequestHandler:
         body = rendering.render_error(service, name, message, text_id)
         return IdentityResponse(request.number, rendering.get_error_status(name), request_id, body)
 
-    async def _run_operation_refreshing_jwks(
+    async def _run_operation_with_jwks_retry(
         self,
-        form: decoding.QueryForm,
+        form: decoding.DecodedQueryRequest,
         signed: AuthenticationRequest,
         request_id: bytes,
         now: int,
@@ -192,7 +192,7 @@ class IdentityRequestHandler:
 
     async def _run_operation(
         self,
-        form: decoding.QueryForm,
+        form: decoding.DecodedQueryRequest,
         signed: AuthenticationRequest,
         request_id: bytes,
         now: int,
@@ -216,7 +216,7 @@ class IdentityRequestHandler:
             _describe_caller_for_audit(f"{form.service}:{form.action}", request_context, self._trail.operator),
             last_resource,
         )
-        self._admit(operation, request_context, quota_charge)
+        self._charge_quota_and_record_last_use(operation, request_context, quota_charge)
         try:
             parameters = decoding.convert_parameters(form, operation.parameters)
             if operation.mutates:
@@ -245,7 +245,7 @@ class IdentityRequestHandler:
             await self._trail.record(_build_session_event(event, result.session, result.events))
         return result
 
-    def _admit(
+    def _charge_quota_and_record_last_use(
         self, operation: IdentityOperation, request_context: IamRequestContext, quota_charge: RequestQuotaMeter
     ) -> None:
         """Charge a signed request to its quota, and record its credential's last use; raises ServiceError."""
@@ -331,7 +331,7 @@ class IdentityRequestHandler:
         """Authenticate the caller, and return the operation's context; raises ServiceError."""
         context = _build_condition_values(signed, now)
         caller = None if claim is None else _authenticate_caller(claim, verifier, context, now)
-        index = credentials.index
+        index = credentials.identity_index
         return IamRequestContext(
             store=index.stored,
             index=index,
@@ -394,7 +394,7 @@ async def _skip_key_refresh(_: str) -> bool:
     return False
 
 
-def _reject_query_string_and_target_header(request: IdentityRequest, form: decoding.QueryForm) -> None:
+def _reject_query_string_and_target_header(request: IdentityRequest, form: decoding.DecodedQueryRequest) -> None:
     """Raise ServiceError if the request has a query string or an X-Amz-Target header.
 
     Only AssumeRoleWithWebIdentity may use a query string, and only without a body. Otherwise the query parameters would
@@ -486,7 +486,7 @@ def _build_evaluation_request(
 def _build_condition_values(signed: AuthenticationRequest, now: int) -> dict[str, ConditionValue]:
     """Return the condition keys that derive from the connection and the time; raises ServiceError."""
     headers = index_header_names(signed.names)
-    agent = headers.extract((*headers.merge_repeated(signed.values), None))[_USER_AGENT_INDEX]
+    agent = headers.extract((*headers.merge_repeated(signed.values), None))[_USER_AGENT_POSITION_IN_HEADERS]
     return {**build_connection_conditions(signed.source, agent, secure=signed.secure), **get_time_conditions(now)}
 
 
@@ -524,7 +524,7 @@ def _build_session_event(
     return replace(event, standing=claims, concerned={event.resource: event.details for event in events})
 
 
-def _get_api_version(form: decoding.QueryForm) -> str:
+def _get_api_version(form: decoding.DecodedQueryRequest) -> str:
     return decoding.API_VERSIONS[form.service]
 
 

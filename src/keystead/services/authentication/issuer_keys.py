@@ -21,7 +21,7 @@ REFRESH_INTERVAL_SECONDS: Final = 900.0
 """Keys are fetched again after this time, so that withdrawn keys stop being accepted."""
 RETRY_INTERVAL_SECONDS: Final = 5.0
 """The interval after a failed fetch, and for an issuer that has no keys yet, such as one just registered again."""
-MIN_ON_DEMAND_INTERVAL_SECONDS: Final = 10.0
+ON_DEMAND_FETCH_COOLDOWN_SECONDS: Final = 10.0
 """Tokens trigger at most one fetch in this time, because anyone can send tokens with unknown keys."""
 MAX_REQUESTS_AWAITING_DOWNLOAD: Final = 16
 """Limit for requests that wait for a fetch, so that unauthenticated callers cannot block other requests."""
@@ -97,7 +97,7 @@ class IssuerKeyRefresher:
         attempt, now = self._attempts.get(url), asyncio.get_running_loop().time()
         if attempt is not None and not attempt.finished.is_set():
             await attempt.finished.wait()
-        elif now >= self._last_on_demand.get(url, -inf) + MIN_ON_DEMAND_INTERVAL_SECONDS:
+        elif now >= self._last_on_demand.get(url, -inf) + ON_DEMAND_FETCH_COOLDOWN_SECONDS:
             self._last_on_demand[url] = now
             attempt = await self._refresh_keys(url)
         elif attempt is None or not attempt.has_failed:

@@ -18,7 +18,7 @@ from keystead.transport.clients.identity_store_client import IdentityStoreClient
 POLL_INTERVAL_SECONDS: Final = 1.0
 
 
-class PeerClients:
+class ConnectionsToOtherHosts:
     """Clients of the authentication services on other hosts."""
 
     def __init__(self, addresses: Callable[[], Collection[str]], client: Callable[[str], IdentityStoreClient]) -> None:
@@ -44,7 +44,7 @@ class PeerClients:
 
 
 async def obtain_identity_store(
-    disk: Disk, peers: PeerClients, domain: DomainDirectory, report: Callable[..., object]
+    disk: Disk, peers: ConnectionsToOtherHosts, domain: DomainDirectory, report: Callable[..., object]
 ) -> None:
     """On a new host, wait until another host supplies the identity store and its key.
 

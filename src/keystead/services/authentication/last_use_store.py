@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from typing import Final
 
 from keystead.core.identities.last_used import (
-    MIN_FORMAT_LEVEL_FOR_USAGE_TIMES,
+    MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES,
     LastUses,
     LastUseTracker,
     decode_last_used_times,
@@ -64,7 +64,7 @@ class LastUsedTimeSynchronizer:
         The file is rewritten only if its content changes.
         """
         try:
-            if self._format_level() >= MIN_FORMAT_LEVEL_FOR_USAGE_TIMES:
+            if self._format_level() >= MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES:
                 self._merge_into_tracker(
                     await asyncio.to_thread(
                         self._merge_times_into_file, dict(self._tracker.uses), self._list_tracked_ids()
@@ -80,7 +80,7 @@ class LastUsedTimeSynchronizer:
         repeats it.
         """
         try:
-            if self._format_level() < MIN_FORMAT_LEVEL_FOR_USAGE_TIMES:
+            if self._format_level() < MIN_FORMAT_LEVEL_FOR_LAST_USED_TIMES:
                 return
             generation, content = await read_credential_usage_times(database)
             shared = self._decode(content, "the database")

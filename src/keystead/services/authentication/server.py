@@ -48,10 +48,10 @@ class CachingMacKeyProvider:
         """``sessions`` has the session of each region. ``get_session_tokens`` lists the regions in the same order."""
         self._sessions = sessions
         self._cached: list[Session | None] = [None] * len(sessions)
-        self._vouchers: dict[str, AuthenticationProofKey] = {}
+        self._mac_keys: dict[str, AuthenticationProofKey] = {}
         self._tokens = (b"",) * len(sessions)
 
-    def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
+    def get_mac_keys_by_region(self) -> Mapping[str, AuthenticationProofKey]:
         """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
@@ -63,7 +63,7 @@ class CachingMacKeyProvider:
                 self._replace_key_for_region(
                     region, None if session is None else _derive_authentication_proof_key(session, index)
                 )
-        return self._vouchers
+        return self._mac_keys
 
     def get_session_tokens(self) -> tuple[bytes, ...]:
         """Return the tokens of this service's sessions with the security modules, one for each region.
@@ -73,11 +73,11 @@ class CachingMacKeyProvider:
         """
         return self._tokens
 
-    def _replace_key_for_region(self, region: Region, voucher: AuthenticationProofKey | None) -> None:
-        self._vouchers.pop(region, None)
-        if voucher is not None:
-            self._vouchers[region] = voucher
-        tokens_by_index = {voucher.index: voucher.token for voucher in self._vouchers.values()}
+    def _replace_key_for_region(self, region: Region, mac_key: AuthenticationProofKey | None) -> None:
+        self._mac_keys.pop(region, None)
+        if mac_key is not None:
+            self._mac_keys[region] = mac_key
+        tokens_by_index = {mac_key.index: mac_key.token for mac_key in self._mac_keys.values()}
         self._tokens = tuple(tokens_by_index.get(index, b"") for index in range(len(self._sessions)))
 
 
@@ -90,7 +90,7 @@ def _derive_authentication_proof_key(session: Session, index: int) -> Authentica
 class MacKeyProvider(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
-    def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
+    def get_mac_keys_by_region(self) -> Mapping[str, AuthenticationProofKey]:
         """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
@@ -111,7 +111,7 @@ class ClientConnection(ChannelHandler):
         self,
         authenticator: Authenticator,
         storage: StorageAuthorizer,
-        voucher_source: MacKeyProvider,
+        mac_key_provider: MacKeyProvider,
         state: Callable[[], DomainState],
         handover: IdentityStorePeerHandler,
         clock: Clock,
@@ -123,7 +123,7 @@ class ClientConnection(ChannelHandler):
         self._handover = handover
         self._authenticator = authenticator
         self._storage = storage
-        self._voucher_source = voucher_source
+        self._mac_key_provider = mac_key_provider
         self._state = state
         self._clock = clock
         self._nonce = randomness.generate_bytes(authentication.CHALLENGE_BYTES)
@@ -170,15 +170,15 @@ class ClientConnection(ChannelHandler):
         self._channel = None
 
     def _respond_with_keys(
-        self, request: authentication.IdentityStoreKeyRequest | authentication.KeyStoreRegistryKeysRequest
-    ) -> authentication.IdentityStoreKeyResponse | authentication.KeyStoreRegistryKeysResponse:
+        self, request: authentication.IdentityStoreKeyRequest | authentication.RegistryEncryptionKeysRequest
+    ) -> authentication.IdentityStoreKeyResponse | authentication.RegistryEncryptionKeysResponse:
         """Respond to another service's request for encryption keys.
 
         The request carries its own signature, so the client need not authenticate first.
         """
         if isinstance(request, authentication.IdentityStoreKeyRequest):
             return self._handover.respond_with_store_key(request, self._nonce)
-        return self._handover.respond_to_key_store_service(request, self._nonce)
+        return self._handover.respond_with_registry_keys(request, self._nonce)
 
     async def _send_identity_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
         try:
@@ -284,32 +284,32 @@ class ClientConnection(ChannelHandler):
 
     def _authenticate_batch(self, batch: authentication.RequestBatch) -> authentication.AuthenticationResultBatch:
         audience = self._require_operator(_get_permission_required_for_batch(batch))
-        vouchers = self._voucher_source.get_proof_keys()
-        if not vouchers:
+        mac_keys = self._mac_key_provider.get_mac_keys_by_region()
+        if not mac_keys:
             self._authenticator.verdict_counts[MODULES_UNREACHABLE_ERROR.code] += len(batch.requests)
             return authentication.AuthenticationResultBatch(
                 batch.number,
-                self._voucher_source.get_session_tokens(),
+                self._mac_key_provider.get_session_tokens(),
                 (MODULES_UNREACHABLE_ERROR,) * len(batch.requests),
             )
         now = self._clock.now()
         if isinstance(batch, authentication.S3RequestBatch):
             storage_verdicts = tuple(
-                [self._storage.authorize(request, audience, vouchers, now) for request in batch.requests]
+                [self._storage.authorize(request, audience, mac_keys, now) for request in batch.requests]
             )
             return authentication.AuthenticationResultBatch(
-                batch.number, self._voucher_source.get_session_tokens(), storage_verdicts
+                batch.number, self._mac_key_provider.get_session_tokens(), storage_verdicts
             )
         if isinstance(batch, authentication.KmipRequestBatch):
             authenticate_client = self._authenticator.authenticate_kmip_client
-            verdicts = tuple([authenticate_client(request, audience, vouchers, now) for request in batch.requests])
+            verdicts = tuple([authenticate_client(request, audience, mac_keys, now) for request in batch.requests])
         else:
             authenticate = self._authenticator.authenticate
-            verdicts = tuple([authenticate(request, audience, vouchers, now) for request in batch.requests])
+            verdicts = tuple([authenticate(request, audience, mac_keys, now) for request in batch.requests])
         for verdict in verdicts:
             self._authenticator.verdict_counts[_get_metric_label_for_result(verdict)] += 1
         return authentication.AuthenticationResultBatch(
-            batch.number, self._voucher_source.get_session_tokens(), verdicts
+            batch.number, self._mac_key_provider.get_session_tokens(), verdicts
         )
 
 

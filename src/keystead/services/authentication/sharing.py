@@ -22,9 +22,9 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import compute_fingerprint, derive_key_id
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
-from keystead.services.authentication.joining import POLL_INTERVAL_SECONDS, PeerClients
-from keystead.services.authentication.reconciling import IdentityStoreReconciler, PendingMerge
-from keystead.transport.clients.identity_store_client import IdentityStoreClient, NewerIdentityStore
+from keystead.services.authentication.joining import POLL_INTERVAL_SECONDS, ConnectionsToOtherHosts
+from keystead.services.authentication.reconciling import IdentityStoreReconciler, PendingIdentityStoreMerge
+from keystead.transport.clients.identity_store_client import FetchedIdentityStore, IdentityStoreClient
 
 _DATABASE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that every host rejects a removed principal within one second."""
@@ -42,7 +42,7 @@ class IdentityStoreSynchronizer:
         credentials: CredentialStore,
         disk: LockableDirectory,
         report: Callable[[str], None],
-        record_merge: Callable[[PendingMerge], None],
+        record_merge: Callable[[PendingIdentityStoreMerge], None],
     ) -> None:
         """``report`` is called each time a problem occurs; ``record_merge`` writes a merge into the audit trail."""
         self._record_merge = record_merge
@@ -57,7 +57,7 @@ class IdentityStoreSynchronizer:
         self.rollback_count = 0
         """How often the database had an older store than this host. Changes go there first, so it was rolled back."""
 
-    async def run(self, database: str, peers: PeerClients) -> None:
+    async def run(self, database: str, peers: ConnectionsToOtherHosts) -> None:
         """Keep the local identity store in sync with the database and with other hosts, until cancelled.
 
         ``database`` is the database's URL.
@@ -72,7 +72,7 @@ class IdentityStoreSynchronizer:
                 await asyncio.sleep(_DATABASE_POLL_INTERVAL_SECONDS)
                 await self.synchronize_with_database(database)
 
-    async def _poll_peers(self, peers: PeerClients) -> None:
+    async def _poll_peers(self, peers: ConnectionsToOtherHosts) -> None:
         with closing(peers):
             while True:
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
@@ -90,7 +90,7 @@ class IdentityStoreSynchronizer:
             if not is_locked:
                 return
             try:
-                await self._reconciler.connect(database, self.report_rollback).synchronize()
+                await self._reconciler.create_database_synchronizer(database, self.report_rollback).synchronize()
                 self._credentials.refresh()
                 self.file.destroy_old_key()
                 self._polls_without_key = 0
@@ -105,25 +105,28 @@ class IdentityStoreSynchronizer:
         """Apply the changes of other hosts that this host lacks."""
         with report_errors(self._report):
             sealed, key = self.file.read_ciphertext_and_key()
-            generation, known_key_id = self.file.parse_generation(sealed), derive_key_id(key)
+            generation, known_key_id = self.file.parse_generation_number(sealed), derive_key_id(key)
             # If the store has a history, all peers support requests with a fingerprint. These also return a store that
             # has diverged without having a higher generation.
-            has_history = self._credentials.contents_without_identities.history is not None
+            has_history = self._credentials.keys_and_settings.history is not None
             fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
-            requests = [self._request_store(client, generation, known_key_id, fingerprint) for client in clients]
+            requests = [
+                self._fetch_identity_store_from_peer(client, generation, known_key_id, fingerprint)
+                for client in clients
+            ]
             for other in filter(None, await asyncio.gather(*requests)):
                 with report_errors(self._report), self._try_lock() as is_locked:
                     if is_locked:
                         self._reconciler.reconcile_with_host(other.sealed, other.key or key)
 
-    def _log_and_audit_merge(self, merge: PendingMerge) -> None:
+    def _log_and_audit_merge(self, merge: PendingIdentityStoreMerge) -> None:
         conflicts = f"; check {', '.join(merge.conflicts[:_MAX_REPORTED_CONFLICTS])}" if merge.conflicts else ""
         self._report(f"merged a fork of the identity store into generation {merge.generation}{conflicts}")
         self._record_merge(merge)
 
-    async def _request_store(
+    async def _fetch_identity_store_from_peer(
         self, client: IdentityStoreClient, generation: int, known_key_id: bytes, fingerprint: bytes | None
-    ) -> NewerIdentityStore | None:
+    ) -> FetchedIdentityStore | None:
         try:
             return await client.fetch_identity_store_if_newer(generation, known_key_id, fingerprint)
         except PeerUnavailable:
@@ -149,7 +152,7 @@ class IdentityStoreSynchronizer:
             self._disk.unlock()
 
 
-def is_key_metadata_current(
+def are_encryption_keys_up_to_date(
     keys: IdentityStore,
     own_operator: OperatorId,
     state: DomainState,
@@ -164,12 +167,12 @@ def is_key_metadata_current(
     """
     if own_operator not in _list_authentication_services(state):
         return True
-    return compute_key_metadata(keys, state, storage_generations, now) == keys and not store.needs_new_session_key(
-        keys, now
-    )
+    return update_encryption_key_metadata(
+        keys, state, storage_generations, now
+    ) == keys and not store.needs_new_session_key(keys, now)
 
 
-def compute_key_metadata(
+def update_encryption_key_metadata(
     keys: IdentityStore, state: DomainState, storage_generations: Mapping[OperatorId, int], now: int
 ) -> IdentityStore:
     """Return a copy of the identity store with current metadata for its encryption keys, and without unneeded keys.
@@ -182,7 +185,7 @@ def compute_key_metadata(
     """
     holders = store.update_trusted_services(state.version, _list_authentication_services(state), keys.holders)
     dated = store.prune_session_keys(replace(keys, holders=holders), now)
-    return store.update_bucket_key_usage(dated, storage_generations, state.removed_operators, now)
+    return store.prune_bucket_record_keys(dated, storage_generations, state.removed_operators, now)
 
 
 def _list_authentication_services(state: DomainState) -> list[OperatorId]:
@@ -201,14 +204,14 @@ def update_encryption_keys(
     If an authentication service has left the domain, all keys are replaced, and the result is True. The store must be
     locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
-    before = credentials.contents_without_identities
-    if not credentials.has_rotatable_keys or is_key_metadata_current(
+    before = credentials.keys_and_settings
+    if not credentials.has_rotatable_keys or are_encryption_keys_up_to_date(
         before, own_operator, state, storage_generations, now
     ):
         return False
-    after = compute_key_metadata(before, state, storage_generations, now)
-    has_lost_holder = store.has_lost_trusted_service(before.holders, after.holders)
-    credentials.save_all_except_identities(after, now, replace_all=has_lost_holder)
+    after = update_encryption_key_metadata(before, state, storage_generations, now)
+    has_lost_holder = store.was_trusted_service_removed(before.holders, after.holders)
+    credentials.save_keys_and_settings(after, now, replace_all=has_lost_holder)
     return has_lost_holder
 
 
@@ -236,8 +239,8 @@ async def keep_encryption_keys_current(
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # These two errors mean that another host won the race. Its version arrives with the next poll.
         with report_errors(report), suppress(ConflictError, UnknownSealingKey):
-            is_settled = is_key_metadata_current(
-                credentials.contents_without_identities, own_operator, state(), storage_generations, clock.now()
+            is_settled = are_encryption_keys_up_to_date(
+                credentials.keys_and_settings, own_operator, state(), storage_generations, clock.now()
             )
             # On a separate thread, because it blocks while it waits for the lock and the database.
             if not is_settled and credentials.has_rotatable_keys and await asyncio.to_thread(lock_and_update):

@@ -23,7 +23,7 @@ from keystead.core.identities.session import (
 )
 from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
-from keystead.core.identities.store_index import StoreIndex
+from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, PrincipalArn
@@ -79,10 +79,12 @@ class CredentialSnapshot:
 
         The lookup tables of the ``previous`` snapshot are reused for the entries that have not changed.
         """
-        before, index = (IdentityStore(), StoreIndex()) if previous is None else (previous.stored, previous.index)
+        before, index = (
+            (IdentityStore(), IdentityStoreIndex()) if previous is None else (previous.stored, previous.index)
+        )
         self.sealed: Final = sealed
         self.stored: Final[IdentityStore] = stored
-        self.index: Final[StoreIndex] = index.apply_change(before, stored)
+        self.index: Final[IdentityStoreIndex] = index.apply_change(before, stored)
         self.without_identities: Final = replace(stored, identities=())
         """All fields of the store except the identities."""
         self.key_owners: Final[dict[str, Identity]] = diff_tuples(before.identities, stored.identities).apply_to_dict(

@@ -39,7 +39,7 @@ from keystead.core.policy.named_principals import (
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import (
-    KmsRequestWithProof,
+    AuthenticatedKmsRequest,
     RequestDenial,
     S3AuthorizationSuccess,
     StorageRequest,
@@ -139,7 +139,7 @@ class StorageAuthorizer:
         """Number of requests since startup, by result: ``AUTHENTIC_VERDICT`` or the error code."""
 
     def authorize(
-        self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
+        self, request: StorageRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
     ) -> S3AuthorizationSuccess | RequestDenial:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
@@ -149,11 +149,11 @@ class StorageAuthorizer:
         verdict: S3AuthorizationSuccess | RequestDenial
         try:
             verified = self._verify_and_authorize(request, now)
-            voucher = vouchers.get(verified.region)
+            mac_key = mac_keys.get(verified.region)
             verdict = (
                 MODULES_UNREACHABLE_ERROR
-                if voucher is None
-                else self._build_allow_response(verified, audience, voucher)
+                if mac_key is None
+                else self._build_allow_response(verified, audience, mac_key)
             )
         except ServiceError as error:
             verdict = RequestDenial(error.code, error.message)
@@ -241,7 +241,7 @@ class StorageAuthorizer:
 
     def _may_reveal_missing_object(self, verified: _VerifiedRequest) -> bool:
         """Whether the caller may be told that the requested object does not exist."""
-        name = missing_objects.find_required_object(verified.parsed)
+        name = missing_objects.get_object_that_must_exist(verified.parsed)
         if name is None or verified.request.data_keys:  # an object with a data key exists
             return True
         decide = self._make_permission_evaluator(verified)
@@ -291,18 +291,18 @@ class StorageAuthorizer:
             )
             others = (replace(evaluation, context=context | values) for values in alternatives)
             policy = None if bucket is None else _select_bucket_policy(bucket, holder.account)
-            evaluate = partial(_evaluate_request_variants, evaluation, others, policy, identity)
+            evaluate = partial(_evaluate_request_or_alternatives, evaluation, others, policy, identity)
             return evaluation, self._throttle.run(holder.account, verified.now, evaluate)
 
         return decide
 
     def _build_allow_response(
-        self, verified: _VerifiedRequest, audience: OperatorId, voucher: AuthenticationProofKey
+        self, verified: _VerifiedRequest, audience: OperatorId, mac_key: AuthenticationProofKey
     ) -> S3AuthorizationSuccess:
         """Return the response for an authorized S3 request, with the KMS requests it needs; raises ServiceError."""
         holder, bucket = verified.credential.holder, verified.bucket
         if verified.request.chunks is not None:
-            return S3AuthorizationSuccess(voucher.index, holder.account, verified.region, ())
+            return S3AuthorizationSuccess(mac_key.index, holder.account, verified.region, ())
         changed = self._update_bucket_record(verified)
         content = (
             self._read_bucket_setting(verified)
@@ -338,12 +338,12 @@ class StorageAuthorizer:
             required = key_requests.build_key_requests(verified.parsed, bucket, verified.request.data_keys)
             needed = [(caller, key_request) for key_request in required]
         return S3AuthorizationSuccess(
-            voucher.index,
+            mac_key.index,
             holder.account,
             verified.region,
             tuple(
                 [
-                    self._authenticate_kms_request(shared_claims, key_request, voucher, verified.now)
+                    self._authenticate_kms_request(shared_claims, key_request, mac_key, verified.now)
                     for shared_claims, key_request in needed
                 ]
             ),
@@ -357,13 +357,13 @@ class StorageAuthorizer:
         self,
         shared_claims: CallerClaims,
         request: key_requests.KmsApiRequest,
-        voucher: AuthenticationProofKey,
+        mac_key: AuthenticationProofKey,
         now: int,
-    ) -> KmsRequestWithProof:
+    ) -> AuthenticatedKmsRequest:
         claims = encode_caller_claims(replace(shared_claims, action=request.action))
         proof_id = self._request_ids.generate()
-        proof = voucher.prover.issue_proof(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
-        return KmsRequestWithProof(request.action, request.body, proof, AccountId(shared_claims.account))
+        proof = mac_key.prover.issue_proof(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
+        return AuthenticatedKmsRequest(request.action, request.body, proof, AccountId(shared_claims.account))
 
     def _update_bucket_record(self, verified: _VerifiedRequest) -> Bucket | None:
         """Apply the request to the bucket's record, and return the new record; None if the request changes nothing.
@@ -426,13 +426,13 @@ def _select_bucket_policy(bucket: Bucket, caller_account: AccountId) -> Compiled
     """Return the bucket's policy; None if it has none, or if RestrictPublicBuckets keeps other accounts out."""
     block = bucket.public_access_block
     is_restricted = block is not None and block.restrict_public_buckets and caller_account != bucket.account
-    if not bucket.policy or (is_restricted and _find_public_statement_cached(bucket.policy) is not None):
+    if not bucket.policy or (is_restricted and _find_statement_granting_public_access(bucket.policy) is not None):
         return None
     return _compile_policy_cached(bucket.policy, PolicyKind.KEY)
 
 
 def _reject_public_bucket_policy(policy: str) -> None:
-    number = _find_public_statement_cached(policy)
+    number = _find_statement_granting_public_access(policy)
     if number is not None:
         raise ServiceError(
             "AccessDenied",
@@ -441,7 +441,7 @@ def _reject_public_bucket_policy(policy: str) -> None:
         )
 
 
-def _evaluate_request_variants(
+def _evaluate_request_or_alternatives(
     evaluation: EvaluationRequest,
     alternatives: Iterable[EvaluationRequest],
     policy: CompiledPolicy | None,
@@ -516,5 +516,5 @@ def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
 
 
 @lru_cache(_MAX_CACHED_POLICIES)
-def _find_public_statement_cached(policy: str) -> int | None:
+def _find_statement_granting_public_access(policy: str) -> int | None:
     return find_public_statement(parse_policy(policy).statements)

@@ -11,16 +11,16 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
-from keystead.core.identities.issuers import ISSUER_FIELD_COUNT_BEFORE_LEVEL_4, Issuer
+from keystead.core.identities.issuers import LEGACY_ISSUER_FIELD_COUNT, Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.splice import TupleDiff, diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 
-_MIN_ENCODED_STORE_FIELDS: Final = 10
+_REQUIRED_FIELD_COUNT_OF_STORE: Final = 10
 """Number of fields that are always written. The field ``history`` follows them, and is omitted if it is unset."""
-_MIN_ENCODED_IDENTITY_FIELDS: Final = 13
+_REQUIRED_FIELD_COUNT_OF_IDENTITY: Final = 13
 """Number of fields that are always written. The field ``certificates`` follows them, and is omitted if it is empty."""
 _FORMAT_NAME: Final = "an identity store"
 _MSGPACK_NIL: Final = b"\xc0"
@@ -37,9 +37,9 @@ class _RawStore(IdentityStore, frozen=True, array_like=True):
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
-_encode_fields: Final = build_default_omitting_encoder(_RawStore, _MIN_ENCODED_STORE_FIELDS)
-_encode_identity: Final = build_default_omitting_encoder(Identity, _MIN_ENCODED_IDENTITY_FIELDS)
-_encode_issuer: Final = build_default_omitting_encoder(Issuer, ISSUER_FIELD_COUNT_BEFORE_LEVEL_4)
+_encode_fields: Final = build_default_omitting_encoder(_RawStore, _REQUIRED_FIELD_COUNT_OF_STORE)
+_encode_identity: Final = build_default_omitting_encoder(Identity, _REQUIRED_FIELD_COUNT_OF_IDENTITY)
+_encode_issuer: Final = build_default_omitting_encoder(Issuer, LEGACY_ISSUER_FIELD_COUNT)
 
 
 def _encode_raw_store(stored: IdentityStore) -> bytes:

@@ -69,7 +69,7 @@ class IdentityStoreFile:
 
         Raises NeedsHigherLevel if the legacy file format is still in use and cannot represent the content.
         """
-        has_keys = new_key is not None or self.file.uses_key_id_format(self.file.ciphertext)
+        has_keys = new_key is not None or self.file.has_key_id_in_header(self.file.ciphertext)
         return self.file.seal(encode_store(stored) if has_keys else encode_legacy_store(stored), generation, new_key)
 
     def save_new_version(self, stored: IdentityStore) -> None:
@@ -78,13 +78,13 @@ class IdentityStoreFile:
         A file in the legacy format stays in that format, so that version 0.2 can still read it. Raises NeedsHigherLevel
         if that format cannot represent the new content.
         """
-        has_keys = self.file.uses_key_id_format(self.file.ciphertext)
+        has_keys = self.file.has_key_id_in_header(self.file.ciphertext)
         stored = self.finalize(stored)
         if not has_keys:
             self.file.save(encode_legacy_store(stored))
             return
         content, decoded = self._codec.encode(stored)
-        sealed = self.file.seal_next_generation(content)
+        sealed = self.file.seal_updated_content(content)
         self._cache_version(sealed, decoded)
         self.file.save_sealed(sealed)
 
@@ -95,7 +95,7 @@ class IdentityStoreFile:
         now: int,
         *,
         revoke_sessions: bool = False,
-        after: int = 0,
+        after_version: int = 0,
     ) -> None:
         """Replace the encryption keys that ``purposes`` selects, and write the identity store durably.
 
@@ -104,13 +104,13 @@ class IdentityStoreFile:
         Pass ``after_version`` to get a higher version number than another copy of the store has. This works only if the
         file's own key is replaced.
         """
-        chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.ciphertext) else SealingKeyPurpose)
+        chosen = frozenset(purposes if self.file.has_key_id_in_header(self.file.ciphertext) else SealingKeyPurpose)
         stored = self.finalize(stored)
         changed = store.replace_sealing_keys(
             stored, chosen, self._generate_secret, now, revoke_sessions=revoke_sessions
         )
         if SealingKeyPurpose.REGISTER in chosen:
-            self.file.save_under_new_key(encode_store(changed), after=after)
+            self.file.save_under_new_key(encode_store(changed), after=after_version)
         else:
             self.file.save(encode_store(changed))
 

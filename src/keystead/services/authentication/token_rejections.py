@@ -19,7 +19,7 @@ _PER_SUBJECT_QUOTA_NAME: Final = "subject"
 """The limit per subject keeps one job that retries in a loop from using up the limit of its issuer."""
 _PER_ISSUER_QUOTA_NAME: Final = "issuer"
 """The limit per issuer keeps strangers, who can create many subjects at a public issuer, from filling the disk."""
-_RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_ISSUER_QUOTA_NAME: 1 / 10}
+_MAX_AUDIT_RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_ISSUER_QUOTA_NAME: 1 / 10}
 _RATE_LIMIT_WINDOW_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
 """How many seconds of unused quota can accumulate for a burst of audit records."""
 _MAX_DETAIL_CHARACTERS: Final = 256
@@ -32,7 +32,9 @@ class TokenRejectionRecorder:
         """Start with the rate limits' full burst allowance."""
         self._trail = trail
         self._latest_ms = 0
-        self._limiter = RequestLimiter(_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _RATE_LIMIT_WINDOW_SECONDS)
+        self._limiter = RequestLimiter(
+            _MAX_AUDIT_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _RATE_LIMIT_WINDOW_SECONDS
+        )
 
     async def record(self, event: IdentityAuditEvent, role: str, rejection: RejectedToken, now: int) -> None:
         """Write an audit event for a rejected web identity token; ``now`` is in milliseconds.

@@ -17,7 +17,7 @@ _SELECT_NEWEST_INSTALLED_TOKEN: Final = "SELECT token FROM domain_tokens WHERE s
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 
 
-async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
+async def is_operator_in_domain(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
     """Whether an operator is in the newest known domain state; raises RepositoryUnavailable.
 
     The local files are not enough, so this also queries the database. If this host has been removed from the domain,

@@ -16,10 +16,10 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_SUPPORTED
 from keystead.core.ports import Disk
 from keystead.core.protocols import coordination
 from keystead.core.protocols.module_session.messages import (
-    FormatLevelResponse,
     Greeting,
     Request,
     Response,
+    SupportedFormatLevelsResponse,
     UseFormatLevel,
 )
 from keystead.errors import FormatError, NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
@@ -32,7 +32,7 @@ SYNC_INTERVAL_SECONDS: Final = 1.0
 """A restarted module rejects some rare requests until it has been sent the format level."""
 
 
-class DataFormatLevelRepository(Protocol):
+class FormatLevelStore(Protocol):
     """Stores the format level."""
 
     async def read_data_format_level(self) -> int:
@@ -62,7 +62,7 @@ class ConnectedModule(Protocol):
         """
 
 
-async def keep_format_level_file_updated(repository: DataFormatLevelRepository, disk: Disk) -> None:
+async def keep_format_level_file_updated(repository: FormatLevelStore, disk: Disk) -> None:
     """Keep this host's format level file up to date, whether or not its coordinator is the leader."""
     while True:
         with suppress(RepositoryError, OSError):  # processes that need a higher level wait for the next round
@@ -83,7 +83,7 @@ class DataFormatUpgrader:
 
     def __init__(
         self,
-        repository: DataFormatLevelRepository,
+        repository: FormatLevelStore,
         modules: Iterable[ConnectedModule],
         ledger: DomainTokenChain,
         report: EventLogger,
@@ -99,7 +99,7 @@ class DataFormatUpgrader:
         """Periodically tell the security modules which data formats they may write, until cancelled."""
         while True:
             try:
-                await self._send_level_to_all(await self._repository.read_data_format_level())
+                await self._send_format_level_to_all_modules(await self._repository.read_data_format_level())
             except RepositoryError as error:
                 self._report("format_level_unknown", reason=str(error))
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
@@ -110,7 +110,7 @@ class DataFormatUpgrader:
         Raises RepositoryError if the database cannot be read.
         """
         level = await self._repository.read_data_format_level()
-        await self._send_level_to_all(level)
+        await self._send_format_level_to_all_modules(level)
         connected = {module.greeting.module: module.greeting.incarnation for module in self._modules if module.greeting}
         state, _ = self._ledger.newest
         members = sorted((item.name, item.id) for item in state.members if item.role is MemberRole.ACTIVE)
@@ -118,21 +118,19 @@ class DataFormatUpgrader:
             level,
             MAX_SUPPORTED_FORMAT_LEVEL,
             tuple(
-                coordination.SupportedFormatLevel(
-                    name, self._get_format_reported_by_module(module, connected.get(module))
-                )
+                coordination.SupportedFormatLevel(name, self._get_format_level_of_module(module, connected.get(module)))
                 for name, module in members
             ),
             tuple(
                 coordination.SupportedFormatLevel(*item)
-                for item in sorted(self._collect_service_levels(state, connected).items())
+                for item in sorted(self._collect_format_levels_by_service(state, connected).items())
             ),
         )
 
     def get_newest_format_readable_by_module(self, module: ConnectedModule) -> int:
         """Return the newest data format level that this security module can read; 0 if it has not reported one."""
         greeting = module.greeting
-        return 0 if greeting is None else self._get_format_reported_by_module(greeting.module, greeting.incarnation)
+        return 0 if greeting is None else self._get_format_level_of_module(greeting.module, greeting.incarnation)
 
     async def increase_data_format_level(self, level: int) -> coordination.FormatLevelStatus:
         """Allow services to write the newer data formats of this level, and return the new status.
@@ -170,7 +168,9 @@ class DataFormatUpgrader:
                 "Finish the upgrade first: keystead upgrade finish"
             )
 
-    def _collect_service_levels(self, state: DomainState, connected: Mapping[ModuleId, bytes]) -> dict[str, int]:
+    def _collect_format_levels_by_service(
+        self, state: DomainState, connected: Mapping[ModuleId, bytes]
+    ) -> dict[str, int]:
         """Return the newest data format level that each connected service can read, by its operator name.
 
         If a service runs as several processes, the lowest of their levels counts.
@@ -185,19 +185,19 @@ class DataFormatUpgrader:
                     found[name] = min(newest, found.get(name, newest))
         return found
 
-    def _get_format_reported_by_module(self, module: bytes, incarnation: bytes | None) -> int:
+    def _get_format_level_of_module(self, module: bytes, incarnation: bytes | None) -> int:
         """Return the highest data format level that a module supports; 0 if it has not reported one in this run."""
         known = self._supported_levels.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
 
-    async def _send_level_to_all(self, level: int) -> None:
-        await asyncio.gather(*(self._send_level(module, level) for module in self._modules))
+    async def _send_format_level_to_all_modules(self, level: int) -> None:
+        await asyncio.gather(*(self._send_format_level_to_module(module, level) for module in self._modules))
 
-    async def _send_level(self, module: ConnectedModule, level: int) -> None:
+    async def _send_format_level_to_module(self, module: ConnectedModule, level: int) -> None:
         greeting = module.greeting
         if (
             greeting is None
-            or self._get_format_reported_by_module(greeting.module, greeting.incarnation) == MIN_SUPPORTED_FORMAT_LEVEL
+            or self._get_format_level_of_module(greeting.module, greeting.incarnation) == MIN_SUPPORTED_FORMAT_LEVEL
         ):
             return  # a module that supports only the oldest level would close the connection on this message
         try:
@@ -209,7 +209,7 @@ class DataFormatUpgrader:
         except (PeerUnavailable, Refusal):
             return
         else:
-            if isinstance(response, FormatLevelResponse):
+            if isinstance(response, SupportedFormatLevelsResponse):
                 self._supported_levels[greeting.module] = _SupportedLevels(
                     greeting.incarnation, response.newest, response.clients
                 )

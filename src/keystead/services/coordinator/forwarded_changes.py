@@ -11,9 +11,9 @@ from keystead.core.domain.state import Member
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
 from keystead.core.protocols.module_session.messages import (
-    ForwardedKeyChangesResponse,
+    QueuedKeyChangesResponse,
     ReadForwardedChanges,
-    encode_changes_for_signing,
+    encode_key_changes_for_signing,
     expect_response,
 )
 from keystead.errors import (
@@ -72,12 +72,12 @@ class ForwardedChangeWriter:
             while True:
                 after = self._last_written.get(greeting.incarnation, 0)
                 response = expect_response(
-                    ForwardedKeyChangesResponse, await module.send_admin_request(ReadForwardedChanges(after))
+                    QueuedKeyChangesResponse, await module.send_admin_request(ReadForwardedChanges(after))
                 )
                 if not response.changes:
                     return
                 keys = {member.id: member.ed25519 for member in self._members()}
-                signed = encode_changes_for_signing(greeting.incarnation, after, response)
+                signed = encode_key_changes_for_signing(greeting.incarnation, after, response)
                 verify_ed25519(
                     keys.get(greeting.module, b""), DomainSeparationLabel.FORWARDED_CHANGES, signed, response.signature
                 )

@@ -15,14 +15,14 @@ from keystead.persistence.database import Database
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_copy import JournalCopy
 from keystead.persistence.lost_changes import (
+    DataLossSummary,
     JournalComparisonOutcome,
-    LossSummary,
     compare_with_journal_copy,
     summarize_losses,
 )
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 
-POLL_INTERVAL_SECONDS: Final = 0.25
+JOURNAL_POLL_INTERVAL_SECONDS: Final = 0.25
 """A change that the database loses sooner than this after its commit may go unnoticed."""
 PRUNE_INTERVAL_SECONDS: Final = 2.0
 DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS: Final = (
@@ -65,7 +65,7 @@ class JournalManager:
         self._clock = clock
         self._report = log
         self._lock = asyncio.Lock()
-        self._losses: LossSummary | None = None
+        self._losses: DataLossSummary | None = None
         self._has_reported = False
         self._is_working = True
         self._next_prune = 0.0
@@ -79,15 +79,15 @@ class JournalManager:
         """Maintain the change journal and this host's copy of it, until cancelled."""
         while True:
             try:
-                has_more = await self.update()
+                has_more = await self.run_maintenance()
             except KeysteadError as error:
                 self._is_working, has_more = False, False
                 self._report("warning", "journal_not_copied", copy=str(self._copy.path), reason=str(error))
             else:
                 self._is_working = True
-            await asyncio.sleep(0 if has_more else POLL_INTERVAL_SECONDS)
+            await asyncio.sleep(0 if has_more else JOURNAL_POLL_INTERVAL_SECONDS)
 
-    async def update(self) -> bool:
+    async def run_maintenance(self) -> bool:
         """Run one round of journal maintenance; return whether more work remains. Raises RepositoryError."""
         async with self._lock:
             # Append pending changes before writing the local copy, so that a host with a full disk still appends them
@@ -97,7 +97,7 @@ class JournalManager:
             is_behind = await self._copy_new_entries()
             return await self._prune() or has_pending or is_behind
 
-    async def reject_domain_change_after_data_loss(self, change: change_request.DomainChange) -> None:
+    async def reject_change_if_data_was_lost(self, change: change_request.DomainChange) -> None:
         """Reject a domain change that is not allowed while the database has lost changes.
 
         Raises InstallationDenied or RepositoryError.
@@ -105,7 +105,7 @@ class JournalManager:
         if isinstance(change, DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS):
             return
         if isinstance(change, change_request.DropDomainKey):
-            await self.update()  # destroying a domain key is irreversible, so check for lost changes again
+            await self.run_maintenance()  # destroying a domain key is irreversible, so check for lost changes again
         if await summarize_losses(self._database) is not None:
             raise InstallationDenied(
                 "committed changes are missing from the database. Until that is resolved, the domain accepts only "

@@ -103,7 +103,7 @@ class KeySweeper:
         """Delete the keys in this page whose deletion date has passed, and return how many were deleted."""
         heads = tuple(head for _, head in page)
         witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
-        if not isinstance(response, messages.ExpiryStatementsResponse) or len(response.statements) != len(heads):
+        if not isinstance(response, messages.KeysDueForDeletionResponse) or len(response.statements) != len(heads):
             raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
         due = [
             (key_id, head, statement)
@@ -153,7 +153,7 @@ class KeySweeper:
         return False
 
 
-class RecordWriter(Protocol):
+class KeyRecordStore(Protocol):
     """Stores repaired records, and removes lost ones."""
 
     async def apply(self, change: KeyTransaction) -> None:
@@ -170,7 +170,7 @@ class DamagedKeyRemover:
         self,
         ledger: DomainTokenChain,
         reader: SealedMetadataReader,
-        writer: RecordWriter,
+        writer: KeyRecordStore,
         modules: Iterable[ModuleControlConnection],
         clock: Clock,
         report: EventLogger,
@@ -195,17 +195,17 @@ class DamagedKeyRemover:
         state, position = self._ledger.installed
         change = verify_approved_change(state, position.hash, approved, self._clock.now(), DiscardDamagedKeys)
         for damaged in change.keys:
-            await self._discard(damaged, approved)
+            await self._remove_damaged_data_of_key(damaged, approved)
         return state.version
 
-    async def _discard(self, damaged: DamagedKey, approved: bytes) -> None:
+    async def _remove_damaged_data_of_key(self, damaged: DamagedKey, approved: bytes) -> None:
         record = await self._reader.get_record(damaged.key_id)
         if record is None:
             return  # already removed
         _, response = await call_first_available_module(
             self._modules, messages.DiscardDamage(approved, damaged.key, record)
         )
-        result = messages.expect_response(messages.DiscardDamageResponse, response)
+        result = messages.expect_response(messages.RepairedKeyRecordResponse, response)
         if result.change is not None:
             await self._writer.apply(result.change)
         elif result.is_lost:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 TAMPERED_KEY_RECORDS_EVENT: Final = "records_altered"
 
 
-class TamperNotice(msgspec.Struct, frozen=True):
+class TamperedKeyNotice(msgspec.Struct, frozen=True):
     """The notice about tampered key records, for the log and for webhooks."""
 
     event: Literal["records_altered"]
@@ -46,13 +46,15 @@ class TamperNotice(msgspec.Struct, frozen=True):
 
 def build_alarm_notice(
     alarm: TamperAlarmResponse, previous: TamperAlarmResponse | None, names: Mapping[ModuleId, str]
-) -> TamperNotice | None:
+) -> TamperedKeyNotice | None:
     """Return an alert if the security module has detected tampered key records since the last poll, else None."""
     before = previous.tampered_record_count if previous is not None and previous.incarnation == alarm.incarnation else 0
     if alarm.tampered_record_count <= before:
         return None
     name = names.get(ModuleId(alarm.module), "")
-    return TamperNotice(TAMPERED_KEY_RECORDS_EVENT, name, alarm.module.hex(), alarm.tampered_record_count, alarm.reason)
+    return TamperedKeyNotice(
+        TAMPERED_KEY_RECORDS_EVENT, name, alarm.module.hex(), alarm.tampered_record_count, alarm.reason
+    )
 
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -61,7 +63,7 @@ POLL_INTERVAL_SECONDS: Final = 1.0
 class TamperedKeyMetrics(Protocol):
     """Records the metric for altered key records."""
 
-    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
+    def set_rejected_request_count(self, member: str, refused: int) -> None:
         """Set how many requests a module has rejected because of altered key records.
 
         The count restarts when the module restarts.
@@ -78,7 +80,7 @@ class TamperAlarmMonitor:
         self,
         modules: Iterable[ModuleControlConnection],
         status: Callable[[], DomainStatus],
-        publish: Callable[[TamperNotice], None],
+        publish: Callable[[TamperedKeyNotice], None],
         meter: TamperedKeyMetrics,
     ) -> None:
         """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
@@ -107,13 +109,13 @@ class TamperAlarmMonitor:
         notice = build_alarm_notice(alarm, self._previous.get(alarm.module), names)
         self._previous[alarm.module] = alarm
         if name := names.get(alarm.module):
-            self._meter.set_tamper_rejection_count(name, alarm.tampered_record_count)
+            self._meter.set_rejected_request_count(name, alarm.tampered_record_count)
         if notice is not None:
             self._publish(notice)
 
 
-def publish_notice(
-    notice: OverdueDomainChangeNotice | TamperNotice | LowDiskSpaceNotice,
+def log_and_post_to_webhooks(
+    notice: OverdueDomainChangeNotice | TamperedKeyNotice | LowDiskSpaceNotice,
     report: EventLogger,
     webhooks: "Iterable[Webhook]",
 ) -> None:
@@ -137,7 +139,7 @@ class DomainMetrics:
         """Update the metrics of the domain and its members."""
         self._status, self._delayed = status, delayed is not None
 
-    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
+    def set_rejected_request_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected because of altered records."""
         self._altered[member] = refused
 
@@ -151,9 +153,9 @@ class DomainMetrics:
         yield metrics.DOMAIN_CHANGE_OVERDUE_METRIC.sample(self._delayed)
         for module in status.modules:
             if module.name:
-                yield metrics.WAITING_FOR_MODULE_METRIC.sample(module.waited_for, module.name)
+                yield metrics.MODULE_DELAYS_DOMAIN_CHANGE_METRIC.sample(module.waited_for, module.name)
                 yield metrics.SECURITY_MODULE_REACHABLE_METRIC.sample(module.reachable, module.name)
-                yield metrics.ALTERED_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
+                yield metrics.TAMPERED_KEY_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
 
 
 class DomainMonitor:
@@ -173,7 +175,7 @@ class DomainMonitor:
         self._metrics = DomainMetrics()
         self.samples = self._metrics.collect_samples
         """Returns the metrics of the domain."""
-        notify = partial(publish_notice, report=report, webhooks=webhooks)
+        notify = partial(log_and_post_to_webhooks, report=report, webhooks=webhooks)
         self._delay_monitor = OverdueDomainChangeMonitor(status, notify, self._metrics, clock, delay_threshold_ms)
         self._alarm_monitor = TamperAlarmMonitor(modules, status, notify, self._metrics)
         self._disk_space_monitor = DiskSpaceMonitor(modules, status, notify)

@@ -42,7 +42,7 @@ class RequestHandler:
     async def handle(self, request: coordination.Request) -> coordination.Response:
         """Return the response to a request. Raises Refusal if the request is rejected, or RepositoryError."""
         if isinstance(request, coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest):
-            return await self._handle_format_level_request(request)
+            return await self._get_or_raise_data_format_level(request)
         if self._levels is not None and isinstance(
             request, coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
         ):
@@ -56,19 +56,19 @@ class RequestHandler:
                 return coordination.AcceptedResponse(await self._coordinator.install_domain_token(request, reported))
             case coordination.AbandonDomainTokenRequest():
                 return coordination.AcceptedResponse(
-                    await self._coordinator.abandon_token_installation(request.approved)
+                    await self._coordinator.abandon_pending_domain_token(request.approved)
                 )
             case coordination.DiscardDamagedKeysRequest() if self._discarder is not None:
                 return coordination.AcceptedResponse(await self._discarder.remove_damaged_key_data(request.approved))
             case coordination.WaitForDomainVersionRequest():
                 position = await self._coordinator.wait_until_installed(request.version)
-                return coordination.InstalledVersion(position.version, position.hash)
-            case coordination.RotationCommandRequest() | coordination.RotationStatusRequest():
+                return coordination.InstalledDomainVersion(position.version, position.hash)
+            case coordination.SignedRotationCommand() | coordination.RotationStatusRequest():
                 return await self._handle_rotation_request(request)
             case _:
                 return self.build_domain_status()
 
-    async def _handle_format_level_request(
+    async def _get_or_raise_data_format_level(
         self, request: coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest
     ) -> coordination.FormatLevelStatus:
         if self._levels is None:
@@ -78,11 +78,11 @@ class RequestHandler:
         return await self._levels.read_status()
 
     async def _handle_rotation_request(
-        self, request: coordination.RotationCommandRequest | coordination.RotationStatusRequest
+        self, request: coordination.SignedRotationCommand | coordination.RotationStatusRequest
     ) -> coordination.RotationStatus:
         if self._rotations is None:
             raise RotationDenied("domain key rotation is not enabled on this coordinator")
-        if isinstance(request, coordination.RotationCommandRequest):
+        if isinstance(request, coordination.SignedRotationCommand):
             return await self._rotations.execute_rotation_command(request)
         return await self._rotations.read_status()
 
@@ -134,9 +134,9 @@ class RequestHandler:
                 since=installer.failing_since,
                 retry=installer.next_retry_at,
             )
-        return self._add_installation_progress(status)
+        return self._add_progress_to_module_status(status)
 
-    def _add_installation_progress(self, status: coordination.ModuleStatus) -> coordination.ModuleStatus:
+    def _add_progress_to_module_status(self, status: coordination.ModuleStatus) -> coordination.ModuleStatus:
         """Add to a module's status how far the module has got with the pending domain change."""
         entry = self._coordinator.ledger.installation_in_progress
         if entry is None:

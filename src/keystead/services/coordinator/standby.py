@@ -19,7 +19,7 @@ async def wait_for_leadership(
     network: Network,
     address: str,
     leader: Callable[[], str | None],
-    stopped: asyncio.Task[None],
+    shutdown_task: asyncio.Task[None],
 ) -> bool:
     """Wait until this coordinator is the leader and return True. Return False if ``shutdown_task`` finishes first.
 
@@ -28,14 +28,14 @@ async def wait_for_leadership(
     """
     acquiring = asyncio.create_task(lease.acquire())
     await asyncio.wait(
-        (acquiring, stopped), timeout=_UNCONTESTED_LEASE_WAIT_SECONDS, return_when=asyncio.FIRST_COMPLETED
+        (acquiring, shutdown_task), timeout=_UNCONTESTED_LEASE_WAIT_SECONDS, return_when=asyncio.FIRST_COMPLETED
     )
-    if not acquiring.done() and not stopped.done():
+    if not acquiring.done() and not shutdown_task.done():
         listener = await network.listen(address, lambda: ForwardedConnection(network, leader))
-        await asyncio.wait((acquiring, stopped), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((acquiring, shutdown_task), return_when=asyncio.FIRST_COMPLETED)
         await listener.close()
     acquiring.cancel()
-    return not stopped.done()
+    return not shutdown_task.done()
 
 
 class ForwardedConnection(ChannelHandler):

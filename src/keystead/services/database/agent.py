@@ -24,7 +24,7 @@ from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import HealthMonitor
-from keystead.services.database.skipped_timelines import TimelineSkipper
+from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
 from keystead.services.database.takeover import TakeoverParticipant
 from keystead.transport.exchange import send_one_request
 
@@ -68,7 +68,7 @@ class Agent:
             own.name,
             ClusterStateStore(own.name, self._etcd),
             self._patroni,
-            TimelineSkipper(folders.own),
+            PostgresqlTimelinePlaceholders(folders.own),
             log,
             is_fence_stored=lambda: patroni.is_configured_as_fenced(disk.read(files.PATRONI_CONFIG_FILE)),
         )
@@ -124,11 +124,11 @@ class Agent:
                 await server.fetch(_END_SESSIONS_OF_REVOKED_CLIENTS_SQL, (signers, POSTGRESQL_USER_NAME, revoked))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def run_stalled_primary_failover(self, server: Queries) -> None:
+    async def fail_over_when_primary_stalls(self, server: Queries) -> None:
         """Take part in a failover whenever no standby replicates from the primary. Runs until cancelled."""
-        await self._takeover.run(self.list_takeover_hosts, lambda: self.monitor.statuses, server)
+        await self._takeover.run(self.list_hosts_voting_on_failover, lambda: self.monitor.statuses, server)
 
-    def list_takeover_hosts(self) -> list[str]:
+    def list_hosts_voting_on_failover(self) -> list[str]:
         """Return the names of the hosts that vote on a failover from a stalled PostgreSQL primary.
 
         Returns an empty list, which prevents the failover, if a server outside these hosts may have the newest commits.
@@ -143,7 +143,7 @@ class Agent:
         while True:
             standings = self.monitor.standings
             with suppress(RepositoryUnavailable, OSError):
-                if await grants.grant_if_tables_changed():
+                if await grants.grant_privileges_if_tables_changed():
                     self._log.info("grants_renewed")
                 if (
                     not self._clients.uses_per_service_certificates()
@@ -178,7 +178,7 @@ class Agent:
         return [self._own, *self._other_hosts]
 
     async def _reconcile(self, state: DomainState | None, others: Mapping[str, str]) -> None:
-        responding = set() if state is None else await self._collect_host_announcements(state, others)
+        responding = set() if state is None else await self._query_hosts_not_in_etcd(state, others)
         if self._write_certificates():
             await self._etcd.stop()  # etcd reads the certificates only when it starts
         await self._etcd.ensure_running(self._other_hosts)
@@ -192,7 +192,7 @@ class Agent:
         self._write_server_configuration()
         await self._update_patroni(is_alone=len(members) == 1)
 
-    async def _collect_host_announcements(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
+    async def _query_hosts_not_in_etcd(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
         """Request the address and certificates of each host that is not in etcd; return the hosts that responded."""
         names = sorted(others.keys() - self._hosts_in_etcd)
         responses = await asyncio.gather(*(self._fetch_host_announcement(others[name]) for name in names))

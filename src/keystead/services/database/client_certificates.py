@@ -61,7 +61,7 @@ class ClientCertificates:
         self._folders = folders
         self._disk, self._public = disk, public
         self._log = log
-        stored = disk.read(files.SERVICE_CERTIFICATES_BY_HOST_FILE)
+        stored = disk.read(files.PUBLISHED_CLIENT_CERTIFICATES_FILE)
         self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, HostCertificatesRecord])
 
     def list_certificates_to_trust(self, hosts: Sequence[DatabaseHostAnnouncement]) -> list[bytes]:
@@ -99,7 +99,7 @@ class ClientCertificates:
             await etcd.put(f"{_ETCD_KEY_PREFIX}{signer}", encoded)
         records = self._merge_records(published, hosts)
         if records != self._records:
-            self._disk.write(files.SERVICE_CERTIFICATES_BY_HOST_FILE, msgspec.msgpack.encode(records))
+            self._disk.write(files.PUBLISHED_CLIENT_CERTIFICATES_FILE, msgspec.msgpack.encode(records))
             self._records = records
 
     def uses_per_service_certificates(self) -> bool:
@@ -107,9 +107,9 @@ class ClientCertificates:
 
         The switch cannot be undone.
         """
-        return self._public.read(service_users.FLAG_FILE_FOR_PER_SERVICE_USERS) is not None
+        return self._public.read(service_users.SERVICE_USERS_ENABLED_FILE) is not None
 
-    def activate_if_accepted_by_all_hosts(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
+    def activate_if_accepted_by_all_hosts(self, active_hosts: Collection[DatabaseHostAnnouncement]) -> None:
         """Let each service on this host use its own client certificate, once all ``active_hosts`` trust them.
 
         ``active_hosts`` are the hosts whose database servers are reachable and up to date.
@@ -120,9 +120,9 @@ class ClientCertificates:
             or not own_record.certificates.keys() >= service_users.SERVICES_THAT_ALWAYS_NEED_DATABASE_USER
         ):
             return
-        records = [self._records.get(host.signer.hex()) for host in serving]
+        records = [self._records.get(host.signer.hex()) for host in active_hosts]
         if all(record is not None and own_record.digest in record.admitted for record in records):
-            self._public.write(service_users.FLAG_FILE_FOR_PER_SERVICE_USERS, b"")
+            self._public.write(service_users.SERVICE_USERS_ENABLED_FILE, b"")
             self._log.info("service_users_activated")
 
     def _merge_records(
@@ -146,7 +146,7 @@ class ClientCertificates:
 
     def _read_own_certificates(self) -> dict[str, bytes]:
         certificates = {}
-        for role in service_users.DATABASE_SERVICES:
+        for role in service_users.SERVICES_WITH_DATABASE_ACCESS:
             with suppress(FileNotFoundError):
                 certificates[role] = service_users.locate_certificate(self._folders.public, role).read_bytes()
         return certificates

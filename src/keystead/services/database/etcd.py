@@ -25,7 +25,7 @@ _STOP_TIMEOUT_SECONDS: Final = 2.0
 """Enough for etcd to transfer its leadership. Then it only waits for clients to leave, which Patroni never does."""
 
 
-class _EtcdMemberFromClientApi(msgspec.Struct, frozen=True):
+class _EtcdMemberJson(msgspec.Struct, frozen=True):
     """A member in the format of etcd's client API."""
 
     id: int = msgspec.field(name="ID")
@@ -39,14 +39,14 @@ class _EtcdMemberFromClientApi(msgspec.Struct, frozen=True):
         return EtcdMember(self.id, self.name, ",".join(self.urls), self.is_learner)
 
 
-class _EtcdMemberFromPeerApi(_EtcdMemberFromClientApi, frozen=True):
+class _EtcdPeerJson(_EtcdMemberJson, frozen=True):
     """A member in the format of etcd's peer API."""
 
     id: int = msgspec.field(name="id")
 
 
 class _MemberListResponse(msgspec.Struct, frozen=True):
-    members: list[_EtcdMemberFromClientApi]
+    members: list[_EtcdMemberJson]
 
 
 class EtcdKeyValue(msgspec.Struct, frozen=True):
@@ -94,7 +94,7 @@ class Etcd:
         elif has_data:
             cluster_arguments = []
         else:
-            members = await self._fetch_members_to_join(others)
+            members = await self._fetch_existing_cluster_members(others)
             names = [
                 format_member_name(self._own) if member.belongs_to(self._own) else member.name for member in members
             ]
@@ -170,7 +170,7 @@ class Etcd:
         }
         return (await self._local.request_json("POST", "/v3/kv/txn", _TransactionResult, request)).succeeded
 
-    async def _fetch_members_to_join(self, others: Iterable[DatabaseHostAnnouncement]) -> Sequence[EtcdMember]:
+    async def _fetch_existing_cluster_members(self, others: Iterable[DatabaseHostAnnouncement]) -> Sequence[EtcdMember]:
         folders = self._folders
         for other in others:
             peer = JsonClient(
@@ -178,8 +178,7 @@ class Etcd:
             )
             with suppress(PeerUnavailable):
                 members = [
-                    entry.as_etcd_member
-                    for entry in await peer.request_json("GET", "/members", list[_EtcdMemberFromPeerApi])
+                    entry.as_etcd_member for entry in await peer.request_json("GET", "/members", list[_EtcdPeerJson])
                 ]
                 # Join only as a member that has never run, which is one without a name. A member that has run before
                 # and lost its data could vote twice in one election.

@@ -14,10 +14,10 @@ from typing import Final
 
 import msgspec
 
-RETENTION_DAYS: Final = 7
+OLD_DATA_RETENTION_DAYS: Final = 7
 MAX_OLD_DATA_DIRECTORIES: Final = 10
-MAX_DISK_FRACTION: Final = 0.25
-_OLD_DATA_DIRECTORY_RETENTION_MS: Final = RETENTION_DAYS * 24 * 3600 * 1000
+MAX_DISK_FRACTION_FOR_OLD_DATA: Final = 0.25
+_OLD_DATA_DIRECTORY_RETENTION_MS: Final = OLD_DATA_RETENTION_DAYS * 24 * 3600 * 1000
 _DIRECTORY_TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%S.%fZ"
 _OLD_DATA_DIRECTORY_NAME_PATTERN: Final = re.compile(r"[0-9]{8}T[0-9]{6}\.[0-9]{6}Z")
 
@@ -73,6 +73,6 @@ def select_expired_data_directories(
     kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _OLD_DATA_DIRECTORY_RETENTION_MS][
         -MAX_OLD_DATA_DIRECTORIES:
     ]
-    while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION * disk_bytes:
+    while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION_FOR_OLD_DATA * disk_bytes:
         del kept[0]
     return [copy for copy in copies if copy not in kept]

@@ -26,7 +26,7 @@ class PrivilegeManager:
         self._granted_tables: dict[str, int] = {}
         """The tables that privileges were last granted on, with their OIDs: a schema upgrade may recreate a table."""
 
-    async def grant_if_tables_changed(self) -> bool:
+    async def grant_privileges_if_tables_changed(self) -> bool:
         """Grant the privileges if this server is the primary and its tables have changed; return whether it did."""
         rows = await self._database.fetch(_LIST_TABLES_SQL)
         tables = {name: oid for name, oid, is_standby in rows if not is_standby}

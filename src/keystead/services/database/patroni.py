@@ -11,15 +11,15 @@ import msgspec
 from keystead.core.database_health import PatroniTags, ServerStatus
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import (
+    DATABASE_SERVER_COMMON_NAME,
     POSTGRESQL_USER_NAME,
-    SERVER_CERTIFICATE_COMMON_NAME,
     DatabaseHostAnnouncement,
 )
 from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
 from keystead.services.database.files import CLIENT_CERTIFICATES_FILE, DATA_DIRECTORY, DatabaseDirectories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
-from keystead.services.database.skipped_timelines import TimelineSkipper
+from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
 
 PATRONI_EXECUTABLE: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
@@ -138,7 +138,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
         "sslcert": folders.certificate,
         "sslkey": folders.private_key_path,
     }
-    clients = [POSTGRESQL_USER_NAME, *map(service_users.format_user_name, service_users.DATABASE_SERVICES)]
+    clients = [POSTGRESQL_USER_NAME, *map(service_users.format_user_name, service_users.SERVICES_WITH_DATABASE_ACCESS)]
     return {
         "listen": f"0.0.0.0:{POSTGRESQL_PORT}",
         "connect_address": f"{own.address}:{POSTGRESQL_PORT}",
@@ -152,7 +152,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
         "remove_data_directory_on_diverged_timelines": True,
         "create_replica_methods": ["keystead"],
         "keystead": {"command": shlex.join(_CLONE_COMMAND), "keep_data": True, "programs": str(folders.programs)},
-        "pre_promote": TimelineSkipper(folders.own).build_pre_promote_command(),
+        "pre_promote": PostgresqlTimelinePlaceholders(folders.own).build_pre_promote_command(),
         "use_unix_socket": True,
         "use_unix_socket_repl": True,
         "authentication": {
@@ -168,7 +168,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
             f"hostssl replication {_REPLICATION_USER} all cert map=servers",
         ],
         "pg_ident": [
-            f"servers {SERVER_CERTIFICATE_COMMON_NAME} {user}" for user in (SUPERUSER, _REPLICATION_USER, READER_USER)
+            f"servers {DATABASE_SERVER_COMMON_NAME} {user}" for user in (SUPERUSER, _REPLICATION_USER, READER_USER)
         ],
         "parameters": {
             "unix_socket_directories": str(folders.sockets),

@@ -16,13 +16,13 @@ from typing import Final
 from keystead.services.database.files import DATA_DIRECTORY
 
 _STAGING_DIRECTORY: Final = "skipped-timelines"
-_PLACEHOLDER_HISTORY_CONTENT: Final = b"# Skipped: another server may have used this timeline.\n"
-_COPY_MISSING_HISTORY_SCRIPT: Final = (
+_TIMELINE_PLACEHOLDER_TEXT: Final = b"# Skipped: another server may have used this timeline.\n"
+_SCRIPT_TO_COPY_TIMELINE_FILES: Final = (
     'for f in "$0"/*.history; do [ ! -e "$f" ] || [ -e "$1/${f##*/}" ] || cp "$f" "$1" || exit; done'
 )
 
 
-class TimelineSkipper:
+class PostgresqlTimelinePlaceholders:
     """The placeholder history files of this host's server. Methods that change files raise OSError."""
 
     def __init__(self, server_directory: Path) -> None:
@@ -36,7 +36,7 @@ class TimelineSkipper:
         numbers.
         """
         return shlex.join(
-            ["/bin/sh", "-c", _COPY_MISSING_HISTORY_SCRIPT, str(self._staging_directory), str(self._wal_directory)]
+            ["/bin/sh", "-c", _SCRIPT_TO_COPY_TIMELINE_FILES, str(self._staging_directory), str(self._wal_directory)]
         )
 
     def prepare_placeholder_files(self, first: int, last: int) -> None:
@@ -47,7 +47,7 @@ class TimelineSkipper:
         self._staging_directory.mkdir(exist_ok=True)
         paths = [self._staging_directory / f"{timeline:08X}.history" for timeline in range(first, last + 1)]
         for path in paths:
-            path.write_bytes(_PLACEHOLDER_HISTORY_CONTENT)
+            path.write_bytes(_TIMELINE_PLACEHOLDER_TEXT)
         for path in (*paths, self._staging_directory, self._staging_directory.parent):
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
@@ -63,12 +63,12 @@ class TimelineSkipper:
         for path in self._staging_directory.glob("*.history"):
             path.unlink()
 
-    def remove_unused(self) -> None:
+    def remove_unused_files(self) -> None:
         """Delete the placeholder history files in ``pg_wal`` whose numbers are above the highest real timeline.
 
         Placeholders with lower numbers are kept, because standbys fetch them.
         """
         for path in sorted(self._wal_directory.glob("*.history"), reverse=True):
-            if path.read_bytes() not in {_PLACEHOLDER_HISTORY_CONTENT, b""}:  # a power cut can leave one empty
+            if path.read_bytes() not in {_TIMELINE_PLACEHOLDER_TEXT, b""}:  # a power cut can leave one empty
                 return
             path.unlink()

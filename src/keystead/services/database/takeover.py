@@ -24,7 +24,7 @@ from keystead.persistence.database import Queries
 from keystead.services.database.cluster_records import ClusterStateStore, EtcdSnapshot
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.patroni import Patroni
-from keystead.services.database.skipped_timelines import TimelineSkipper
+from keystead.services.database.skipped_timelines import PostgresqlTimelinePlaceholders
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 POLLS_BEFORE_FENCING: Final = 10
@@ -49,7 +49,7 @@ class TakeoverParticipant:
         host: str,
         records: ClusterStateStore,
         patroni: Patroni,
-        timelines: TimelineSkipper,
+        timelines: PostgresqlTimelinePlaceholders,
         log: EventLog,
         *,
         is_fence_stored: Callable[[], bool],
@@ -94,7 +94,7 @@ class TakeoverParticipant:
             return
         # The status is fetched again because a server that has started meanwhile may be about to be promoted.
         if own is not None and not own.is_running and (await self._patroni.fetch_status()).state in _STOPPED_STATES:
-            self._timelines.remove_unused()
+            self._timelines.remove_unused_files()
         snapshot = await self._records.read()
         state = snapshot.state
         voters = list_voters(state, hosts, statuses)

@@ -14,7 +14,7 @@ from keystead.identifiers import ModuleId
 from keystead.persistence.domain_directory import DomainDirectory
 
 
-class DomainTracker:
+class DomainMembershipTracker:
     """The newest domain state that this process has seen. It never reverts to an older one."""
 
     def __init__(self, read_published: Callable[[], DomainDirectory]) -> None:
@@ -36,7 +36,7 @@ class DomainTracker:
         promise.require_promises_to_install_domain_token(state, known_hash, successor, promises)
         self._newest = successor.state, successor.hash
 
-    def get_device_key(self, module: ModuleId) -> bytes:
+    def get_hsm_public_key(self, module: ModuleId) -> bytes:
         """Return the public key (RSA modulus) of a domain member's HSM.
 
         Raises NotExportable if the module is not a member or has no HSM, because no key may then be wrapped for it.

@@ -8,7 +8,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import device
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.device.domain import DomainTracker
+from keystead.services.device.domain import DomainMembershipTracker
 from keystead.services.device.token import KeyObject, Pkcs11Token
 
 
@@ -23,7 +23,9 @@ class LoadedKey(NamedTuple):
 class DeviceConnection(ChannelHandler):
     """One connection from the module. It closes on an invalid request, or when the device's session is lost."""
 
-    def __init__(self, token: Pkcs11Token, domain: DomainTracker | None, report: Callable[[str], None]) -> None:
+    def __init__(
+        self, token: Pkcs11Token, domain: DomainMembershipTracker | None, report: Callable[[str], None]
+    ) -> None:
         """Domain keys are supported only if ``domain`` is given. ``report`` logs the reason for each failure."""
         self._token = token
         self._domain = domain
@@ -58,7 +60,7 @@ class DeviceConnection(ChannelHandler):
         """Close all open keys."""
         self._channel = None
         for handle in list(self._keys):
-            self.close_key(device.ReleaseKeyHandleRequest(handle))
+            self.release_key_handle(device.ReleaseKeyHandleRequest(handle))
 
     def list_root_secrets(self, _: device.ListRootSecretsRequest) -> device.ListRootSecretsResponse:
         """Return the generation numbers of the root secrets in the HSM, which encrypt the module's state file."""
@@ -74,7 +76,7 @@ class DeviceConnection(ChannelHandler):
         self._token.destroy_root_secret(request.generation)
         return device.SuccessResponse()
 
-    def open_root_secret(self, request: device.OpenRootSecretRequest) -> device.KeyHandleResponse:
+    def get_root_secret_handle(self, request: device.OpenRootSecretRequest) -> device.KeyHandleResponse:
         """Return a handle to the module's root secret that has the requested generation number."""
         return self._register_key(self._token.get_root_secret(request.generation), is_shared=False)
 
@@ -82,7 +84,7 @@ class DeviceConnection(ChannelHandler):
         """Compute an HMAC with a key that the module has loaded on this connection."""
         return device.MacResponse(self._token.compute_mac(self._get_open_key(request.key).key, request.message))
 
-    def close_key(self, request: device.ReleaseKeyHandleRequest) -> device.SuccessResponse:
+    def release_key_handle(self, request: device.ReleaseKeyHandleRequest) -> device.SuccessResponse:
         """Close a key handle. A domain or customer key is removed from the HSM; a root secret stays."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
@@ -95,12 +97,12 @@ class DeviceConnection(ChannelHandler):
 
     def unwrap_key(self, request: device.UnwrapKeyRequest) -> device.KeyHandleResponse:
         """Unwrap a key inside the device, and return a handle to it."""
-        self._require_domain_tracker()
+        self._require_domain_key_support()
         return self._register_key(self._token.unwrap(request.wrapped, request.name), is_shared=True)
 
     def generate_key(self, request: device.GenerateKeyRequest) -> device.GenerateKeyResponse:
         """Generate a key."""
-        self._require_domain_tracker()
+        self._require_domain_key_support()
         key = self._token.generate(request.name)
         try:
             wrapped = self._token.wrap(key, self._token.get_public_key())
@@ -111,7 +113,7 @@ class DeviceConnection(ChannelHandler):
 
     def wrap_key(self, request: device.WrapKeyRequest) -> device.WrapKeyResponse:
         """Wrap a key for the HSM of another security module in the domain."""
-        modulus = self._require_domain_tracker().get_device_key(ModuleId(request.member))
+        modulus = self._require_domain_key_support().get_hsm_public_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:
             raise FormatError("cannot wrap the key: it is the module's root secret, which must never leave the HSM")
@@ -119,10 +121,10 @@ class DeviceConnection(ChannelHandler):
 
     def update_domain_members(self, request: device.SetDomainTokenRequest) -> device.SuccessResponse:
         """Update the list of modules that keys may be wrapped for, after verifying the new domain token."""
-        self._require_domain_tracker().accept_token(request.token, request.promises)
+        self._require_domain_key_support().accept_token(request.token, request.promises)
         return device.SuccessResponse()
 
-    def _require_domain_tracker(self) -> DomainTracker:
+    def _require_domain_key_support(self) -> DomainMembershipTracker:
         if self._domain is None:
             raise DeviceUnavailable("the device service is not configured for domain keys")
         return self._domain
@@ -142,9 +144,9 @@ _HANDLERS: Final[Mapping[type[device.Request], Callable[[DeviceConnection, Any],
     device.ListRootSecretsRequest: DeviceConnection.list_root_secrets,
     device.CreateRootSecretRequest: DeviceConnection.create_root_secret,
     device.DestroyRootSecretRequest: DeviceConnection.destroy_root_secret,
-    device.OpenRootSecretRequest: DeviceConnection.open_root_secret,
+    device.OpenRootSecretRequest: DeviceConnection.get_root_secret_handle,
     device.ComputeMacRequest: DeviceConnection.compute_mac,
-    device.ReleaseKeyHandleRequest: DeviceConnection.close_key,
+    device.ReleaseKeyHandleRequest: DeviceConnection.release_key_handle,
     device.ReadPublicKeyRequest: DeviceConnection.read_public_key,
     device.UnwrapKeyRequest: DeviceConnection.unwrap_key,
     device.GenerateKeyRequest: DeviceConnection.generate_key,

@@ -326,11 +326,11 @@ def _create_key_with_supported_attributes(make: Callable[[Template], Any]) -> Ke
     """
     for variant in _VENDOR_SPECIFIC_KEY_ATTRIBUTES[:-1]:
         with suppress(*_INVALID_KEY_ATTRIBUTE_ERRORS):
-            return _require_key_restricted_to_mac(make(variant))
-    return _require_key_restricted_to_mac(make(_VENDOR_SPECIFIC_KEY_ATTRIBUTES[-1]))
+            return _require_hmac_only_key(make(variant))
+    return _require_hmac_only_key(make(_VENDOR_SPECIFIC_KEY_ATTRIBUTES[-1]))
 
 
-def _require_key_restricted_to_mac(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
+def _require_hmac_only_key(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
     """Return ``key`` if the device allows it to be used only for MACs.
 
     Otherwise, destroy the key and raise AttributeValueInvalid.

@@ -6,18 +6,18 @@ from typing import Final, TypeAlias
 
 from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.archiving import (
-    AccountChainEndRequest,
-    AccountChainEndResponse,
+    HashChainHeadRequest,
+    HashChainHeadResponse,
     LiveAuditFileChunk,
     ReadLiveAuditFileRequest,
 )
 from keystead.core.audit.blocks import (
     DIGEST_BYTES,
     INITIAL_CHAIN_DIGEST,
-    AccountHashChainHeadsBlock,
+    GroupedRecordBlock,
+    HashChainCheckpoint,
     ModuleAuditFileHeader,
     RecordBlock,
-    RecordsByAccountBlock,
     read_block,
 )
 from keystead.core.ports import Clock, Network
@@ -59,9 +59,7 @@ class TrailFollower:
         Raises PeerUnavailable or Refusal.
         """
         return (
-            await query_audit_trail(
-                self._network, self._address, AccountChainEndRequest(account), AccountChainEndResponse
-            )
+            await query_audit_trail(self._network, self._address, HashChainHeadRequest(account), HashChainHeadResponse)
         ).statement
 
     async def catch_up(self) -> None:
@@ -69,7 +67,7 @@ class TrailFollower:
         async with self._read_lock:
             now = self._clock.now()
             if self.module is not None and not self._is_indexed:
-                self._resume(self.module)
+                self._resume_from_saved_position(self.module)
             while await self._read_chunk():
                 pass
             self.complete_until_ms = now
@@ -84,7 +82,7 @@ class TrailFollower:
             self._network, self._address, ReadLiveAuditFileRequest(position.part, start), LiveAuditFileChunk
         )
         if response.module != self.module:
-            self._resume(response.module)
+            self._resume_from_saved_position(response.module)
             return True
         if not response.first:
             return False
@@ -101,7 +99,7 @@ class TrailFollower:
             return False
         return True
 
-    def _resume(self, module: ModuleId) -> None:
+    def _resume_from_saved_position(self, module: ModuleId) -> None:
         """Continue from the position that the index has stored for a module."""
         stored = self._index.get_position(module)
         if stored is None:
@@ -135,9 +133,9 @@ class TrailFollower:
                         self._restart_indexing(response)
                         return
                     has_earlier = block.uses > 0
-                case AccountHashChainHeadsBlock():
-                    self._check_account_chain_heads(response.module, block)
-                case RecordsByAccountBlock():
+                case HashChainCheckpoint():
+                    self._reindex_if_hash_chains_differ(response.module, block)
+                case GroupedRecordBlock():
                     records += block.accounts
                 case RecordBlock() if position.part == 1:
                     records += self._split_by_account(block)
@@ -153,9 +151,9 @@ class TrailFollower:
         """Return a block's audit records, grouped by account."""
         block = self._accounts.build_block(frame)
         self._accounts.commit_block(0)
-        return block.accounts if isinstance(block, RecordsByAccountBlock) else ()
+        return block.accounts if isinstance(block, GroupedRecordBlock) else ()
 
-    def _check_account_chain_heads(self, module: ModuleId, listed: AccountHashChainHeadsBlock) -> None:
+    def _reindex_if_hash_chains_differ(self, module: ModuleId, listed: HashChainCheckpoint) -> None:
         """Discard the module's indexed events if this reader's per-account hash chains differ from the module's.
 
         Audit files of format version 1 have no per-account chains, so the reader and the module each compute them. The

@@ -7,14 +7,14 @@ from contextlib import suppress
 from typing import Final
 
 from keystead.core.audit.archiving import RetentionPolicy
-from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AccountRecords
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AuditRecordsForAccount
 from keystead.core.audit.lookup import filter_by_attribute
 from keystead.core.domain.state import DomainState
 from keystead.core.metrics import EVENT_INDEX_LAG_METRIC, Sample
 from keystead.core.ports import Clock, Network
 from keystead.core.protocols.event_counts import (
     AUDIT_EVENT_COUNTS_CODEC,
-    AUTHORIZED_QUERY_CODEC,
+    SIGNED_COUNT_QUERY_CODEC,
     AuditTrailCounts,
     CountQuery,
 )
@@ -134,7 +134,7 @@ class EventReader:
         """Return the events or counts for a query that a module has authorized by signing it; raises Refusal."""
         members, now = get_active_member_keys(self._state()), self._clock.now()
         try:
-            query = verify_module_message(AUTHORIZED_QUERY_CODEC, permit, members, now).query
+            query = verify_module_message(SIGNED_COUNT_QUERY_CODEC, permit, members, now).query
         except FormatError:
             return await self._look_up_events(
                 verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now).page
@@ -250,7 +250,9 @@ class EventReader:
         return tuple(found), False
 
 
-def _encode_matching_records(module: ModuleId, uses: AccountRecords, query: EventQuery, last: int) -> list[bytes]:
+def _encode_matching_records(
+    module: ModuleId, uses: AuditRecordsForAccount, query: EventQuery, last: int
+) -> list[bytes]:
     """Return each audit record that matches the query, encoded separately, newest first."""
     found = [record for record in filter_by_attribute(module, uses, query) if record.before.uses < last]
     return [ACCOUNT_RECORDS_CODEC.encode(record) for record in reversed(found)]

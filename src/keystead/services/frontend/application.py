@@ -20,7 +20,7 @@ from keystead.services.frontend.stages.cross_region import CrossRegionStage
 from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
 from keystead.services.frontend.stages.receive import receive_request
 from keystead.services.frontend.stages.render import KMS_INTERNAL_ERROR, render_error, render_response, to_client_error
-from keystead.services.frontend.stages.signed_aliases import delay_after_signed_alias_change
+from keystead.services.frontend.stages.signed_aliases import delay_response_to_signed_alias_update
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
 from keystead.transport.replies import ensure_task, run_coroutine_inline
@@ -114,7 +114,7 @@ class KmsApplication:
             executed = await self._cross_region_stage.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
             executed = await self._get_post_authorization_stage(admitted).complete(admitted, executed)
-        await delay_after_signed_alias_change(admitted, executed)
+        await delay_response_to_signed_alias_update(admitted, executed)
         return await replace_ids_with_arns(signed, admitted, executed, self._authentication)
 
     def _send_error(

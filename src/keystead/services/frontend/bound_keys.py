@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from keystead.core.keys.repository import SealedMetadataReader
 from keystead.core.protocols.key_store_requests import BackingKeyMapping, parse_keys_to_reconcile
 from keystead.core.protocols.module_session.messages import (
-    KeyStoreKeyStatesResponse,
+    KmsKeyStatusesResponse,
     ReportBoundKeys,
     Request,
     Response,
@@ -22,7 +22,7 @@ from keystead.errors import KeysteadError
 from keystead.identifiers import KeyId
 from keystead.key_requests.ports import KeyStoreService
 
-PAGE_INTERVAL_SECONDS: Final = 1.0
+KEY_STATE_REPORT_INTERVAL_SECONDS: Final = 1.0
 
 
 class SecurityModuleClient(Protocol):
@@ -59,7 +59,7 @@ class KeyStateReporter:
         bindings: tuple[BackingKeyMapping, ...] = ()
         failure = ""
         while True:
-            await asyncio.sleep(PAGE_INTERVAL_SECONDS)
+            await asyncio.sleep(KEY_STATE_REPORT_INTERVAL_SECONDS)
             previous_failure, failure = failure, ""
             try:
                 bindings = await self.send_states_to_key_store_service(bindings)
@@ -77,7 +77,7 @@ class KeyStateReporter:
         PeerUnavailable, FormatError, or the Refusal that a security module reports.
         """
         call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
-        request = expect_response(KeyStoreKeyStatesResponse, await self._modules.send_admin_request(call)).request
+        request = expect_response(KmsKeyStatusesResponse, await self._modules.send_admin_request(call)).request
         return parse_keys_to_reconcile(await self._key_stores.send_request(request))
 
     async def _read_metadata_record(self, binding: BackingKeyMapping) -> bytes:

@@ -14,7 +14,7 @@ from keystead.identifiers import KeyId
 from keystead.key_requests.ports import StandbyDatabases
 from keystead.transport.http.health import RESULT_CACHE_SECONDS
 
-_EMPTY_KEY_ID: Final = KeyId("")
+_KEY_ID_FOR_DATABASE_PROBE: Final = KeyId("")
 
 
 class FrontEndHealth(msgspec.Struct, frozen=True):
@@ -94,7 +94,7 @@ class HealthCheck:
 
     async def _can_read_from_database(self, reader: KeyReader) -> bool:
         try:
-            await reader.get_record(_EMPTY_KEY_ID)
+            await reader.get_record(_KEY_ID_FOR_DATABASE_PROBE)
         except (RepositoryError, RecordError):
             return False
         return True

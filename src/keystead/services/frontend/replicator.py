@@ -51,7 +51,7 @@ class SecurityModuleClient(Protocol):
         """Send newly committed key metadata to all security modules, so that they reject older copies of it."""
 
 
-class RegionDatabaseAndModules(msgspec.Struct, frozen=True):
+class ReplicationEndpoint(msgspec.Struct, frozen=True):
     """The repository and modules of one region, as replication uses them."""
 
     reader: SealedMetadataReader
@@ -64,7 +64,7 @@ class RegionDatabaseAndModules(msgspec.Struct, frozen=True):
 class Replicator:
     """Replicates multi-Region keys. Owned by the event loop that runs ``run``."""
 
-    def __init__(self, regions: Mapping[Region, RegionDatabaseAndModules], report: Callable[[str], None]) -> None:
+    def __init__(self, regions: Mapping[Region, ReplicationEndpoint], report: Callable[[str], None]) -> None:
         """``report`` logs failures, once for each cause."""
         self._regions = regions
         self._report = report
@@ -120,7 +120,7 @@ class Replicator:
             for access in self._regions.values()
         ]
 
-    async def _queue_unreplicated_keys_of_region(self, access: RegionDatabaseAndModules) -> bool:
+    async def _queue_unreplicated_keys_of_region(self, access: ReplicationEndpoint) -> bool:
         """Queue the keys of one region that have unreplicated changes.
 
         The database flags the candidates, and a security module checks which of them really need replication.
@@ -195,7 +195,9 @@ class Replicator:
             self._log_error_once(error)
             return None
 
-    async def _request_replication_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
+    async def _request_replication_messages(
+        self, region: Region, key_id: KeyId
+    ) -> messages.ReplicationMessagesResponse:
         """Ask a security module in the region for the replication messages to send about a key.
 
         If the key must first be changed locally, the module returns that change instead. The change is then written to
@@ -204,9 +206,9 @@ class Replicator:
         access = self._regions[region]
         record = await access.reader.get_durable_record(key_id)
         if record is None:
-            return messages.WriteReplicationResponse(None)
+            return messages.ReplicationMessagesResponse(None)
         response = messages.expect_response(
-            messages.WriteReplicationResponse,
+            messages.ReplicationMessagesResponse,
             await access.modules.send_admin_request(messages.WriteReplication(record)),
         )
         if response.change is not None:
@@ -238,7 +240,7 @@ class Replicator:
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
 
-async def _write_change(access: RegionDatabaseAndModules, change: KeyTransaction) -> None:
+async def _write_change(access: ReplicationEndpoint, change: KeyTransaction) -> None:
     try:
         await access.writer.apply(change)
         access.modules.broadcast_committed_metadata([key.head for key in change.keys])

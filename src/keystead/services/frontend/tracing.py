@@ -84,9 +84,9 @@ class _TracingProxy:
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - as above
         method, stage = getattr(self._dependency, name), SPAN_NAMES.get(name)
-        return method if stage is None else partial(self._call_in_span, stage, method)
+        return method if stage is None else partial(self._trace_call, stage, method)
 
-    async def _call_in_span(
+    async def _trace_call(
         self, stage: str, method: Callable[..., Any], *arguments: object, **options: object
     ) -> object:
         span = self._tracer.start_span(stage, self._context)

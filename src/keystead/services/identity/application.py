@@ -18,7 +18,7 @@ from keystead.transport.http.messages import HttpRequest, HttpResponse, Responde
 from keystead.transport.http.parsing import build_rejection_responses
 from keystead.transport.replies import ensure_task, run_coroutine_inline
 
-HTTP_REJECTIONS: Final = build_rejection_responses(
+RESPONSES_TO_INVALID_HTTP: Final = build_rejection_responses(
     rendering.CONTENT_TYPE,
     lambda code, message: rendering.render_error(
         decoding.STS_SERVICE_NAME, code.removesuffix("Exception"), message, ""

@@ -50,7 +50,7 @@ class KeyStoreManager:
             "UpdateCustomKeyStore": self._update,
         }
 
-    async def perform(self, signed: KeyStoreRequest) -> bytes:
+    async def perform_operation(self, signed: KeyStoreRequest) -> bytes:
         """Perform an operation and return its response; raises ServiceError, KeyStoreError, ProofReplayed."""
         request = decode_request(signed.operation, signed.content)
         if signed.operation != _DESCRIBE_OPERATION:

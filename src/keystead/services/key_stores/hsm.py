@@ -19,7 +19,7 @@ from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import (
     KEY_STORE_AUTH_TAG_BYTES,
     KEY_STORE_IV_SIZES_BYTES,
-    KeyStoreEncryptionLayer,
+    CiphertextFromKeyStore,
 )
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBackend
@@ -134,7 +134,7 @@ class HsmBackend(KeyStoreBackend):
         Raises InvalidCiphertextException only if the ciphertext is at fault, and not if the HSM is.
         """
         try:
-            parts = KeyStoreEncryptionLayer.decode(request.content)
+            parts = CiphertextFromKeyStore.decode(request.content)
         except FormatError:
             raise _make_invalid_ciphertext_error() from None
         if len(parts.vector) != _IV_BYTES:
@@ -158,7 +158,7 @@ class HsmBackend(KeyStoreBackend):
 
     def _encrypt_in_session(
         self, session: Session, store: KeyStore, request: KeyStoreRequest, content: bytes
-    ) -> KeyStoreEncryptionLayer:
+    ) -> CiphertextFromKeyStore:
         """Encrypt the content; raises KeyStoreError if the HSM returns an unusable or unsafe result.
 
         An HSM that generates the initialization vector writes it into our buffer. AWS CloudHSM does this, and requires
@@ -169,12 +169,12 @@ class HsmBackend(KeyStoreBackend):
         sealed = _get_key(session, request.key).encrypt(content, **_build_gcm_parameters(iv, request))
         if not any(iv) or len(sealed) != len(content) + KEY_STORE_AUTH_TAG_BYTES:
             raise KeyStoreError(KeyStoreFailure.HSM_FAILED)
-        return KeyStoreEncryptionLayer(
+        return CiphertextFromKeyStore(
             vector=bytes(iv), ciphertext=sealed[:-KEY_STORE_AUTH_TAG_BYTES], tag=sealed[-KEY_STORE_AUTH_TAG_BYTES:]
         )
 
     def _decrypt_in_session(
-        self, session: Session, store: KeyStore, request: KeyStoreRequest, parts: KeyStoreEncryptionLayer
+        self, session: Session, store: KeyStore, request: KeyStoreRequest, parts: CiphertextFromKeyStore
     ) -> bytes:
         """Decrypt; raises InvalidCiphertextException only for a wrong tag."""
         key = _get_key(session, request.key)
@@ -275,7 +275,7 @@ def _get_key(session: Session, name: str) -> Any:  # noqa: ANN401, its type depe
     return session.get_key(object_class=ObjectClass.SECRET_KEY, label=name)
 
 
-def _decrypt_outer_layer(key: Any, request: KeyStoreRequest, parts: KeyStoreEncryptionLayer) -> bytes:  # noqa: ANN401, as above
+def _decrypt_outer_layer(key: Any, request: KeyStoreRequest, parts: CiphertextFromKeyStore) -> bytes:  # noqa: ANN401, as above
     return bytes(key.decrypt(parts.ciphertext + parts.tag, **_build_gcm_parameters(parts.vector, request)))
 
 

@@ -23,10 +23,10 @@ class KeyStoreBackend(Protocol):
         """Create or look up the backing key for a new KMS key, and return its name. Idempotent."""
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Encrypt the request's content; return an encoded ``KeyStoreEncryptionLayer``."""
+        """Encrypt the request's content; return an encoded ``CiphertextFromKeyStore``."""
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Decrypt the request's content, an encoded ``KeyStoreEncryptionLayer``."""
+        """Decrypt the request's content, an encoded ``CiphertextFromKeyStore``."""
 
     async def destroy(self, store: KeyStore, key: str) -> None:
         """Destroy a key that ``provision_key`` created, if it still exists. External keys are never destroyed."""

@@ -21,7 +21,7 @@ from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFail
 from keystead.core.ports import Clock
 from keystead.core.protocols import xks_proxy
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.transport.http.client import HttpClient
@@ -121,7 +121,7 @@ class XksBackend(KeyStoreBackend):
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Have the external key store decrypt a ciphertext; raises InvalidCiphertextException if it is malformed."""
         try:
-            parts = KeyStoreEncryptionLayer.decode(request.content)
+            parts = CiphertextFromKeyStore.decode(request.content)
         except FormatError:
             raise ServiceError("InvalidCiphertextException") from None
         payload = xks_proxy.XksDecryptRequest(

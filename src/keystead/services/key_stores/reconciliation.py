@@ -20,7 +20,7 @@ from keystead.core.key_stores.store import (
 )
 from keystead.core.ports import Clock
 from keystead.core.protocols.key_store_requests import (
-    BACKING_KEY_MAPPINGS_CODEC,
+    KEYS_TO_RECONCILE_CODEC,
     KMS_KEY_STATUSES_CODEC,
     BackingKeyMapping,
     KeyStoreRequest,
@@ -65,9 +65,7 @@ class Reconciler:
         if changed:
             self._registry.put(*changed)
             self._stores_changed.set()
-        return BACKING_KEY_MAPPINGS_CODEC.encode(
-            tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round()
-        )
+        return KEYS_TO_RECONCILE_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
 
     async def run(self) -> None:
         """Keep destroying HSM keys whose KMS keys were deleted or shredded, until the task is cancelled."""

@@ -13,7 +13,7 @@ from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 
-_MAX_TIMES_TO_IGNORE_OUTDATED_KEYS: Final = 30
+_MAX_ENCRYPTION_KEY_MISMATCHES: Final = 30
 """How often in a row to ignore a list of the registry's encryption keys that lacks the file's current key."""
 
 
@@ -80,9 +80,9 @@ class KeyStoreRegistry:
         which holds these keys, was restored from a backup and has lost the newer keys.
         """
         file = self._file
-        is_known = not file.uses_key_id_format(file.ciphertext) or any(map(file.is_sealed_under, keys))
+        is_known = not file.has_key_id_in_header(file.ciphertext) or any(map(file.is_sealed_under, keys))
         self._stale_key_list_count = 0 if is_known else self._stale_key_list_count + 1
-        if not keys or 0 < self._stale_key_list_count <= _MAX_TIMES_TO_IGNORE_OUTDATED_KEYS:
+        if not keys or 0 < self._stale_key_list_count <= _MAX_ENCRYPTION_KEY_MISMATCHES:
             return
         self._key = keys[0]
         if file.is_sealed_under(self._key):

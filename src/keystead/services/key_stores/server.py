@@ -83,7 +83,7 @@ class RequestHandler:
     async def _dispatch_request(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         match request.task:
             case "manage":
-                return await self._manager.perform(request)
+                return await self._manager.perform_operation(request)
             case "place":
                 return await self._provision_key(request)
             case "random":

@@ -12,7 +12,7 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError, SealError
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, EncryptedFileSynchronizer, fetch_sealed_store
+from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, EncryptedFileSynchronizer, fetch_encrypted_file
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
 
@@ -40,24 +40,24 @@ async def update_local_registry_from_database(file: SealedFile, database: Databa
         SealError, FormatError: none of the available keys decrypts the database's copy.
         PeerUnavailable, RepositoryError: the keys or the database's copy cannot be fetched.
     """
-    stored = await fetch_sealed_store(database, KEY_STORE_REGISTRY_NAME)
+    stored = await fetch_encrypted_file(database, KEY_STORE_REGISTRY_NAME)
     if (
         stored is None
         or stored == file.ciphertext
-        or file.parse_generation(stored) < file.parse_generation(file.ciphertext)
+        or file.parse_generation_number(stored) < file.parse_generation_number(file.ciphertext)
     ):
         return
     try:
-        file.replace_from_peer(stored)
+        file.replace_with_copy_from_peer(stored)
     except SealError:
         for key in await fetch_keys():
             with suppress(SealError):
-                file.replace_from_peer(stored, key)
+                file.replace_with_copy_from_peer(stored, key)
                 return
         raise
 
 
-async def wait_until_readable(
+async def wait_until_registry_is_readable(
     file: SealedFile, database: Database, fetch_keys: KeyFetcher, report: Callable[[str], object]
 ) -> None:
     """Wait until this host can decrypt the shared key store registry.
@@ -76,7 +76,7 @@ async def wait_until_readable(
             return
 
 
-async def open_shared_registry(
+async def load_shared_key_store_registry(
     disk: Disk, database: Database, fetch_keys: KeyFetcher, randomness: Randomness
 ) -> KeyStoreRegistry:
     """Open the list of custom key stores that all hosts share, after updating the local copy from the database.

@@ -105,7 +105,7 @@ class KmipObjectStore:
                 )
                 return read_unverified_claims(authenticated.proof).principal
             except errors.KeysteadError as error:
-                await self._wait_or_raise(error, backoff, deadline, mutates=False)
+                await self._back_off_or_raise_error(error, backoff, deadline, mutates=False)
 
     async def create(self, caller: KmipCaller, objects: Sequence[NewKmipObject]) -> list[KmipObject]:
         """Create one object, or both keys of a key pair. Either all are stored or none."""
@@ -200,7 +200,7 @@ class KmipObjectStore:
                 failure: errors.KeysteadError = ServiceError(outcome.code, outcome.message)
             except errors.KeysteadError as error:
                 failure = error
-            await self._wait_or_raise(failure, backoff, deadline, mutates=operation.mutates)
+            await self._back_off_or_raise_error(failure, backoff, deadline, mutates=operation.mutates)
 
     async def _authenticate_and_throttle(
         self, caller: KmipCaller, operation: Operation, build_request: Callable[[str], Shape], deadline: float
@@ -235,7 +235,7 @@ class KmipObjectStore:
         self._owners[caller.fingerprint] = get_owner_name(read_unverified_claims(authenticated.proof).principal)
         return authenticated
 
-    async def _wait_or_raise(
+    async def _back_off_or_raise_error(
         self, error: errors.KeysteadError, backoff: Backoff, deadline: float, *, mutates: bool
     ) -> None:
         """Wait before the next attempt, or raise the error for the client if the request cannot be retried."""

@@ -25,7 +25,7 @@ ResultT = TypeVar("ResultT")
 Fields: TypeAlias = Sequence[Item]
 
 _MAX_UPDATE_ATTEMPTS: Final = 20
-_CONFLICT_DELAY_STEP_SECONDS: Final = 0.01
+_RETRY_BACKOFF_INCREMENT_SECONDS: Final = 0.01
 """Each conflict adds this much to the retry delay. In total, the retries last longer than a stale record is cached."""
 DENIAL_ERROR_CODES: Final = frozenset({"AccessDeniedException", "DisabledException", "KMSInvalidStateException"})
 
@@ -293,7 +293,7 @@ class KmipOperations:
             except ServiceError as error:
                 if error.code != "ConflictException":
                     raise
-                await asyncio.sleep(attempt * _CONFLICT_DELAY_STEP_SECONDS)
+                await asyncio.sleep(attempt * _RETRY_BACKOFF_INCREMENT_SECONDS)
             else:
                 return result
         raise KmipError(Reason.GENERAL_FAILURE, "Too many concurrent requests are changing this object.")

@@ -132,7 +132,7 @@ class DomainVersionSynchronizer:
         if theirs.version > self.newest.version:
             members = tuple(member.id for member in self._state.members)
             exchange.send(links.DomainVersionRequest(self.newest.version + 1, members))
-        elif self._get_token_hash(theirs.version) not in {None, theirs.hash}:
+        elif self._get_domain_token_hash(theirs.version) not in {None, theirs.hash}:
             self._log_diverged_domain_history(exchange)
 
     def send_domain_version(self, exchange: "DomainSyncConnection", request: links.DomainVersionRequest) -> None:
@@ -142,7 +142,7 @@ class DomainVersionSynchronizer:
         """
         token = self._documents.read_domain_token(request.version)
         if token is not None:
-            promises = self._documents.read_promises_to_install(request.version, map(ModuleId, request.members))
+            promises = self._documents.read_promises_to_install_token(request.version, map(ModuleId, request.members))
             exchange.send(links.DomainVersionResponse(request.version, token, tuple(promises.values())))
 
     def enqueue_domain_version(self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse) -> None:
@@ -167,9 +167,9 @@ class DomainVersionSynchronizer:
 
         Does nothing until the upgrade to version 0.3 is finished, because earlier versions cannot read such a list.
         """
-        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_DISCOVERY:
+        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY:
             return
-        announcement = self.hosts.build_announcement()
+        announcement = self.hosts.list_addresses_for_peers()
         for exchange in exchanges:
             if exchange.announced_hosts != announcement:
                 exchange.announced_hosts = announcement
@@ -201,12 +201,10 @@ class DomainVersionSynchronizer:
         state, previous_hash = self._domain.state, self._domain.hash
         successor = verify_next_domain_token(state, previous_hash, received.token, None)
         require_promises_to_install_domain_token(state, previous_hash, successor, received.promises)
-        promises = {
-            ModuleId(promise.PROMISE_TO_INSTALL_CODEC.decode(encoded).member): encoded for encoded in received.promises
-        }
-        self._documents.publish_installed_token(received.version, received.token, promises)
+        promises = {ModuleId(promise.PROMISE_CODEC.decode(encoded).member): encoded for encoded in received.promises}
+        self._documents.write_installed_domain_token(received.version, received.token, promises)
 
-    def _get_token_hash(self, version: int) -> bytes | None:
+    def _get_domain_token_hash(self, version: int) -> bytes | None:
         """Return the hash of the domain token with this version number; None if this host lacks that token."""
         if version in {0, self.newest.version}:
             return self.newest.hash if version else self._state.domain
@@ -260,7 +258,7 @@ class DomainSyncConnection(ChannelHandler):
         elif isinstance(decoded, links.DomainVersionRequest):
             self._documents.send_domain_version(self, decoded)
         elif isinstance(decoded, links.HostList):
-            self._documents.hosts.merge_announcement(self.host, decoded)
+            self._documents.hosts.merge_addresses_from_peer(self.host, decoded)
         else:
             self._documents.enqueue_domain_version(self, decoded)
 

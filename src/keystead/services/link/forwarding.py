@@ -10,7 +10,7 @@ from keystead.transport.unix import UnixChannel
 
 MAX_WRITE_BUFFER_BYTES: Final = 256 * 1024
 """When a connection has more unsent bytes than this, reading from the other connection pauses."""
-LINGER_SECONDS: Final = 5.0
+FLUSH_ON_CLOSE_TIMEOUT_SECONDS: Final = 5.0
 """Time for a peer to read the remaining bytes after the other connection has closed."""
 DEAD_PEER_TIMEOUT_SECONDS: Final = 2
 """The kernel closes a connection to another host after this long without a TCP acknowledgement."""
@@ -79,7 +79,7 @@ class TunnelEndpoint(asyncio.Protocol):
     def close(self) -> None:
         """Close once all data is sent, or after FLUSH_ON_CLOSE_TIMEOUT_SECONDS."""
         if self.transport is not None:
-            self._linger_timer = asyncio.get_running_loop().call_later(LINGER_SECONDS, self.abort)
+            self._linger_timer = asyncio.get_running_loop().call_later(FLUSH_ON_CLOSE_TIMEOUT_SECONDS, self.abort)
             self.transport.close()
 
     def abort(self) -> None:

@@ -39,7 +39,7 @@ class KnownHosts:
                 self._known[name] = address
         self._configured = hosts
 
-    def merge_announcement(self, sender: str, announcement: HostList) -> None:
+    def merge_addresses_from_peer(self, sender: str, announcement: HostList) -> None:
         """Merge the addresses that another host has sent.
 
         The sender's own address replaces the stored one. Any other host's address is added only if this host has no
@@ -71,15 +71,15 @@ class KnownHosts:
         self._listed = set(listed)
         return listed
 
-    def build_announcement(self) -> HostList:
+    def list_addresses_for_peers(self) -> HostList:
         """Return the host addresses to send to other hosts. Addresses of the domain's own hosts come first."""
         known = sorted(self._known.items(), key=lambda entry: (entry[0] not in self._listed, entry[0]))
-        announceable = [(name, address) for name, address in known if _is_announceable(address)]
-        own = self.own if self.own is not None and _is_announceable(self.own) else None
+        announceable = [(name, address) for name, address in known if _is_address_valid_for_peers(address)]
+        own = self.own if self.own is not None and _is_address_valid_for_peers(self.own) else None
         return HostList(own, tuple(announceable[:MAX_HOSTS]))
 
 
-def _is_announceable(host: HostAddress) -> bool:
+def _is_address_valid_for_peers(host: HostAddress) -> bool:
     """Return whether other hosts accept this address. An operator may configure one that is valid only locally."""
     try:
         msgspec.convert(msgspec.to_builtins(host), HostAddress)

@@ -19,7 +19,7 @@ class ReadinessTracker:
         self._clock = clock
         self._ready: set[FrontEndReadinessHandler] = set()
 
-    def accept(self) -> ChannelHandler:
+    def accept_front_end_connection(self) -> ChannelHandler:
         """Return the handler for a new connection from a front end. An open connection signals readiness."""
         return FrontEndReadinessHandler(self._ready)
 

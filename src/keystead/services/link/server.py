@@ -58,7 +58,7 @@ class LinkServer:
         for task in self._connecting:
             task.cancel()
 
-    def admit(self, end: "IncomingConnectionProtocol") -> str | None:
+    def authenticate_remote_host(self, end: "IncomingConnectionProtocol") -> str | None:
         """Return the name of the other host; close the connection and return None if it is not trusted."""
         try:
             return self._trust.authenticate_connection(end)
@@ -120,7 +120,7 @@ class IncomingConnectionProtocol(TunnelEndpoint):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Authenticate the other host."""
         super().connection_made(transport)
-        self._host = self._server.admit(self)
+        self._host = self._server.authenticate_remote_host(self)
         self._timeout = asyncio.get_running_loop().call_later(self._timeout_seconds, self.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -45,7 +45,7 @@ class PeerHostAuthenticator:
             link
             for domain_state in (installing, state)
             if domain_state
-            for link in domain_state.get_operators_with(Permission.LINK).values()
+            for link in domain_state.get_operators_with_permission(Permission.LINK).values()
         ]
         links = {link.public_key.ed25519: link for link in listed if link.public_key.kind == ED25519_KEY_TYPE}
         if links == self._links:

@@ -8,7 +8,7 @@ from keystead.core.ports import Clock
 from keystead.core.protocols.event_lookup import SIGNED_CHAIN_HEAD_CODEC, SignedAuditChainHead
 from keystead.errors import Refusal
 from keystead.services.security_module.module import SecurityModule
-from keystead.transport.audit_trail_server import ArchiverConnection, RemovalPolicy
+from keystead.transport.audit_trail_server import ArchiverConnection, AuditFileRemovalPolicy
 
 
 class AuditExportConnection(ArchiverConnection):
@@ -19,7 +19,7 @@ class AuditExportConnection(ArchiverConnection):
         module: SecurityModule,
         trail: AuditTrail,
         clock: Clock,
-        terms: RemovalPolicy,
+        terms: AuditFileRemovalPolicy,
         refused: Callable[[Refusal], object],
         removed: Callable[[int], object],
     ) -> None:
@@ -31,8 +31,8 @@ class AuditExportConnection(ArchiverConnection):
         match request:
             case archiving.ReadLiveAuditFileRequest(part, start):
                 return self._read_audit_file(part, start)
-            case archiving.AccountChainEndRequest(account):
-                return archiving.AccountChainEndResponse(self._sign_last_event_position(account))
+            case archiving.HashChainHeadRequest(account):
+                return archiving.HashChainHeadResponse(self._sign_hash_chain_head(account))
             case _:
                 return super()._handle_request(request)
 
@@ -40,10 +40,10 @@ class AuditExportConnection(ArchiverConnection):
         module = self._module
         first, newest = module.trail.get_disk_usage().oldest, module.trail.newest_file_number
         is_stored = 0 < first <= part <= newest
-        content = module.trail.read_live_file(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""
+        content = module.trail.read_unfinished_file(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""
         return archiving.LiveAuditFileChunk(module.identity.id, first, newest, content)
 
-    def _sign_last_event_position(self, account: str) -> bytes:
+    def _sign_hash_chain_head(self, account: str) -> bytes:
         """Sign the head of the account's hash chain, which identifies the account's newest audit event.
 
         With this signature, front ends can detect that a compromised event reader has omitted events (mitigation M43 in
@@ -53,6 +53,6 @@ class AuditExportConnection(ArchiverConnection):
         # Find the end first: doing so can update ``per_account_chains_start_time``.
         end = module.trail.get_account_chain_head(account)
         statement = SignedAuditChainHead(
-            module.identity.id, module.clock.now(), account, end, module.trail.separated_by_account_since
+            module.identity.id, module.clock.now(), account, end, module.trail.per_account_chains_start_time
         )
         return SIGNED_CHAIN_HEAD_CODEC.encode(statement, module.identity.signing.sign_ed25519)

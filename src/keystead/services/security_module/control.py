@@ -39,7 +39,7 @@ def handle_message(module: SecurityModule, connection: ModuleSideConnection, req
             return _negotiate_session(module, connection, hello, now)
         case messages.Attach(_, token, _):
             if not module.membership.has_no_domain:
-                module.require_in_service()
+                module.require_ready_to_serve()
             session = module.sessions.open(token, now)
             if session.owner.operator in module.serve_operators:
                 # Without an audit trail the module can serve no request, so the front end should pick another one.
@@ -52,7 +52,7 @@ def handle_message(module: SecurityModule, connection: ModuleSideConnection, req
             return attached
         case _:
             if isinstance(request, _KEY_RECORD_MESSAGES):
-                module.require_in_service()
+                module.require_ready_to_serve()
             return _HANDLERS[type(request)](module, request, now)
 
 
@@ -62,7 +62,7 @@ def _negotiate_session(
     # Only an operator that the domain lists gets a session, and only if it signed its handshake message for this
     # connection (M8).
     admitted = handshake.verify_hello(hello, connection.greeting, module.operators, now)
-    grant = module.sessions.grant(admitted, now)
+    grant = module.sessions.create_session(admitted, now)
     with grant.session_key:
         accepted = handshake.create_accept_message(admitted, grant, module.identity.id, module.identity.signing)
     module.event_log.log("session granted", operator=admitted.operator.hex(), expires=grant.expires)
@@ -72,7 +72,9 @@ def _negotiate_session(
 def _get_public_identity(module: SecurityModule, _request: messages.Identify, _now: int) -> Response:
     identity = module.identity
     public, sealing = identity.signing.public_key, identity.encode_public_sealing_key(identity.sealing)
-    return messages.PublicIdentity(public.ed25519, public.mldsa65, sealing, identity.slot, identity.fingerprint)
+    return messages.ModulePublicKeysResponse(
+        public.ed25519, public.mldsa65, sealing, identity.slot, identity.fingerprint
+    )
 
 
 def _sign_initial_domain_state(module: SecurityModule, request: messages.SignGenesis, _now: int) -> Response:
@@ -81,46 +83,44 @@ def _sign_initial_domain_state(module: SecurityModule, request: messages.SignGen
 
 def _install_initial_domain_state(module: SecurityModule, request: messages.AdoptGenesis, _now: int) -> Response:
     module.membership.install_genesis_document(request.genesis)
-    return _build_installation_response(module)
+    return _report_installed_domain_token(module)
 
 
 def _build_next_domain_token(module: SecurityModule, request: messages.Propose, now: int) -> Response:
     return messages.DomainTokenResponse(module.membership.build_next_token(request.approved, now))
 
 
-def _promise_to_install_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
-    return messages.InstallPromiseResponse(
+def _promise_to_install_domain_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
+    return messages.PromiseToInstallResponse(
         module.membership.promise_to_install_domain_token(request.token, request.abandonment_proof, now)
     )
 
 
 def _install_domain_token(module: SecurityModule, request: messages.Ingest, now: int) -> Response:
     module.membership.install_token(request.token, request.promises, request.statement, now)
-    return _build_installation_response(module)
+    return _report_installed_domain_token(module)
 
 
-def _confirm_token_abandonment(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
-    return messages.AbandonConfirmationResponse(
-        module.membership.consent_to_abandon_domain_token(request.approved, now)
-    )
+def _consent_to_abandon_domain_token(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
+    return messages.ConsentToAbandonResponse(module.membership.consent_to_abandon_domain_token(request.approved, now))
 
 
 def _propose_new_sealing_key(module: SecurityModule, request: messages.MakeOffer, _now: int) -> Response:
     return messages.ProposedSealingKeyResponse(module.membership.propose_sealing_key(request.dropping))
 
 
-def _attest_sealing_key_destruction(
+def _attest_that_old_keys_are_destroyed(
     module: SecurityModule, _request: messages.AttestDestruction, _now: int
 ) -> Response:
-    return messages.SealingKeyDestructionResponse(module.membership.attest_sealing_key_destruction())
+    return messages.SealingKeysDestroyedResponse(module.membership.attest_that_old_keys_are_destroyed())
 
 
 def _sign_key_shredding_receipt(module: SecurityModule, request: messages.SignReceipt, _now: int) -> Response:
     return key_maintenance.sign_shredding_receipt(module, request)
 
 
-def _attest_key_expiry(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
-    return messages.ExpiryStatementsResponse(
+def _attest_that_keys_may_be_destroyed(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
+    return messages.KeysDueForDeletionResponse(
         tuple(key_maintenance.attest_that_key_may_be_destroyed(module, head, now) for head in request.heads)
     )
 
@@ -141,12 +141,12 @@ def _read_tamper_alarm(module: SecurityModule, _request: messages.ReadAlarm, _no
 
 
 def _read_queued_key_changes(module: SecurityModule, request: messages.ReadForwardedChanges, _now: int) -> Response:
-    found = messages.ForwardedKeyChangesResponse(*module.executor.forwarded_changes.read_after(request.after))
+    found = messages.QueuedKeyChangesResponse(*module.executor.forwarded_changes.list_updates_after(request.after))
     if not found.changes:
         return found
     # The coordinator stores these changes. The signature stops the link service (T13), which relays them between hosts,
     # from forging them.
-    signed = messages.encode_changes_for_signing(module.incarnation, request.after, found)
+    signed = messages.encode_key_changes_for_signing(module.incarnation, request.after, found)
     return replace(
         found, signature=module.identity.signing.sign_ed25519(DomainSeparationLabel.FORWARDED_CHANGES, signed)
     )
@@ -166,32 +166,34 @@ def _get_pending_or_current_domain_token(
 def _share_domain_keys_with_new_member(
     module: SecurityModule, request: messages.ExportRandomKey, _now: int
 ) -> Response:
-    return messages.ExportedTokenKeyResponse(module.membership.share_domain_keys_with_new_member(request.statement))
+    return messages.KeyForDomainTokenResponse(module.membership.share_domain_keys_with_new_member(request.statement))
 
 
 def _receive_domain_keys_from_member(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
     module.membership.receive_domain_keys_from_member(request.sealed)
-    return _build_installation_response(module)
+    return _report_installed_domain_token(module)
 
 
-def _find_pending_replication(module: SecurityModule, request: messages.FindPendingReplication, _now: int) -> Response:
+def _check_which_keys_need_replication(
+    module: SecurityModule, request: messages.FindPendingReplication, _now: int
+) -> Response:
     return messages.PendingReplicationResponse(key_maintenance.find_pending_replication(module, request.heads))
 
 
-def _prepare_replication_step(module: SecurityModule, request: messages.WriteReplication, now: int) -> Response:
-    return key_maintenance.prepare_replication_step(module, request, now)
+def _continue_replicating_key(module: SecurityModule, request: messages.WriteReplication, now: int) -> Response:
+    return key_maintenance.continue_replicating_key(module, request, now)
 
 
 def _apply_replication_message(module: SecurityModule, request: messages.ApplyReplication, _now: int) -> Response:
     return key_maintenance.apply_replication(module, request)
 
 
-def _report_key_store_key_states(module: SecurityModule, request: messages.ReportBoundKeys, now: int) -> Response:
-    return messages.KeyStoreKeyStatesResponse(key_maintenance.report_key_states_to_key_store(module, request.keys, now))
+def _report_key_states_to_key_store(module: SecurityModule, request: messages.ReportBoundKeys, now: int) -> Response:
+    return messages.KmsKeyStatusesResponse(key_maintenance.report_key_states_to_key_store(module, request.keys, now))
 
 
 def _find_damaged_record_parts(module: SecurityModule, request: messages.FindDamage, _now: int) -> Response:
-    return damaged_keys.find_damaged_parts(module, request)
+    return damaged_keys.find_damage_in_key_record(module, request)
 
 
 def _allow_newer_data_formats(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
@@ -199,12 +201,12 @@ def _allow_newer_data_formats(module: SecurityModule, request: messages.UseForma
     clients: dict[OperatorId, int] = {}
     for operator, level in module.client_levels.values():
         clients[operator] = min(level, clients.get(operator, level))
-    return messages.FormatLevelResponse(MAX_SUPPORTED_FORMAT_LEVEL, clients)
+    return messages.SupportedFormatLevelsResponse(MAX_SUPPORTED_FORMAT_LEVEL, clients)
 
 
-def _build_installation_response(module: SecurityModule) -> messages.InstallationResponse:
+def _report_installed_domain_token(module: SecurityModule) -> messages.DomainTokenInstalledResponse:
     current = module.membership.installed_domain
-    return messages.InstallationResponse(
+    return messages.DomainTokenInstalledResponse(
         current.state.version, current.hash, module.membership.confirm_installed_domain_token()
     )
 
@@ -214,13 +216,13 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.SignGenesis: _sign_initial_domain_state,
     messages.AdoptGenesis: _install_initial_domain_state,
     messages.Propose: _build_next_domain_token,
-    messages.PromiseSuccessor: _promise_to_install_token,
+    messages.PromiseSuccessor: _promise_to_install_domain_token,
     messages.Ingest: _install_domain_token,
-    messages.ReleaseSuccessor: _confirm_token_abandonment,
+    messages.ReleaseSuccessor: _consent_to_abandon_domain_token,
     messages.MakeOffer: _propose_new_sealing_key,
-    messages.AttestDestruction: _attest_sealing_key_destruction,
+    messages.AttestDestruction: _attest_that_old_keys_are_destroyed,
     messages.SignReceipt: _sign_key_shredding_receipt,
-    messages.AttestDue: _attest_key_expiry,
+    messages.AttestDue: _attest_that_keys_may_be_destroyed,
     messages.EndDue: _delete_key_or_expired_material,
     messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_tamper_alarm,
@@ -229,12 +231,12 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.ReadDiskSpace: _read_disk_space,
     messages.ExportRandomKey: _share_domain_keys_with_new_member,
     messages.ImportRandomKey: _receive_domain_keys_from_member,
-    messages.FindPendingReplication: _find_pending_replication,
-    messages.WriteReplication: _prepare_replication_step,
+    messages.FindPendingReplication: _check_which_keys_need_replication,
+    messages.WriteReplication: _continue_replicating_key,
     messages.ApplyReplication: _apply_replication_message,
-    messages.ReportBoundKeys: _report_key_store_key_states,
+    messages.ReportBoundKeys: _report_key_states_to_key_store,
     messages.FindDamage: _find_damaged_record_parts,
-    messages.DiscardDamage: damaged_keys.discard_damaged_parts,
+    messages.DiscardDamage: damaged_keys.discard_damage_in_key_record,
     messages.UseFormatLevel: _allow_newer_data_formats,
 }
 """Handlers of the messages that do not depend on the connection."""

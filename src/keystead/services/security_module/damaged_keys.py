@@ -13,10 +13,10 @@ from keystead.core.keys.imported import remove_material
 from keystead.core.keys.next_state import build_next_state, update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.protocols.module_session.messages import (
+    DamagedKeyPartsResponse,
     DiscardDamage,
-    DiscardDamageResponse,
     FindDamage,
-    FindDamageResponse,
+    RepairedKeyRecordResponse,
 )
 from keystead.errors import RecordError, RetiredKey, StateMismatch
 from keystead.primitives.digest import sha256
@@ -37,20 +37,20 @@ class _DamageReport(msgspec.Struct, frozen=True):
     """
 
 
-def find_damaged_parts(module: SecurityModule, request: FindDamage) -> FindDamageResponse:
+def find_damage_in_key_record(module: SecurityModule, request: FindDamage) -> DamagedKeyPartsResponse:
     """Report which parts of a key's record cannot be decrypted.
 
     Raises RetiredKey if decryption fails only because the record's domain key is retired.
     """
     examined = _examine_record(module, request.record)
     return (
-        FindDamageResponse(None)
+        DamagedKeyPartsResponse(None)
         if examined is None
-        else FindDamageResponse(examined.key.metadata.arn, examined.damaged)
+        else DamagedKeyPartsResponse(examined.key.metadata.arn, examined.damaged)
     )
 
 
-def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: int) -> DiscardDamageResponse:
+def discard_damage_in_key_record(module: SecurityModule, request: DiscardDamage, now: int) -> RepairedKeyRecordResponse:
     """Return the change that removes the damaged parts of a key's record.
 
     Raises StateMismatch unless the quorum's request lists this key and all of its damaged parts. Raises RecordError if
@@ -70,7 +70,7 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
                 "the key's metadata is damaged, but the operators approved discarding only some key versions: "
                 "create a new request to discard the whole key"
             )
-        return DiscardDamageResponse(None, is_lost=True)
+        return RepairedKeyRecordResponse(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
     # Stops the caller from applying the approval for one key to the record of another.
     if key.metadata.arn != named.key:
@@ -78,12 +78,12 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
             "the supplied key record does not belong to the key that the operators approved for discarding"
         )
     # Stops the caller from getting an old record resealed as the newest state of the key (L3).
-    module.executor.require_newest_key_record(key.metadata, now)
+    module.executor.reject_outdated_key_record(key.metadata, now)
     # Stops the caller from corrupting more versions after the quorum has signed, to get them discarded too.
     if not set(damaged) <= set(named.versions):
         raise StateMismatch("the approved request does not list all damaged versions of the key: make a new request")
     if not damaged:
-        return DiscardDamageResponse(None)
+        return RepairedKeyRecordResponse(None)
     remaining = msgspec.structs.replace(
         key.metadata, **remove_material(key.metadata, damaged, module.vault.newest_domain_key)
     )
@@ -91,7 +91,7 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
     module.event_log.log(
         "damage discarded", key=key.metadata.key_id, account=key.metadata.account, versions=" ".join(map(str, damaged))
     )
-    return DiscardDamageResponse(
+    return RepairedKeyRecordResponse(
         KeyTransaction((build_next_state(module.vault, key, tokens=examined.rewrapped, removed=damaged, **fields),))
     )
 
@@ -108,7 +108,9 @@ def _examine_record(module: SecurityModule, record: KeyRecord) -> _DamageReport 
     key = msgspec.structs.replace(key, tokens=intact)
     if key.metadata.shredded:
         return _DamageReport(key, _exclude_versions(named_tokens.keys() | record.tokens.keys(), intact), ())
-    rewrapped = tuple([change for number in intact if (change := _try_rewrap_token(module, key, number)) is not None])
+    rewrapped = tuple(
+        [change for number in intact if (change := _try_to_rewrap_key_version(module, key, number)) is not None]
+    )
     intact_versions = {change.version for change in rewrapped}
     return _DamageReport(key, _exclude_versions(named_tokens.keys() | record.tokens.keys(), intact_versions), rewrapped)
 
@@ -117,7 +119,7 @@ def _exclude_versions(versions: Iterable[int], intact_versions: Container[int]) 
     return tuple(sorted(version for version in versions if version not in intact_versions))
 
 
-def _try_rewrap_token(module: SecurityModule, key: VerifiedKeyRecord, version: int) -> KeyTokenChange | None:
+def _try_to_rewrap_key_version(module: SecurityModule, key: VerifiedKeyRecord, version: int) -> KeyTokenChange | None:
     try:
         return module.vault.rewrap_token(key, version)
     except RecordError as error:

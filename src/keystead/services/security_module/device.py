@@ -83,7 +83,7 @@ class Hsm:
             lambda: self.call_without_retry(device.WrapKeyResponse, device.WrapKeyRequest(key.ensure_open(), member))
         ).wrapped
 
-    def send_domain_token(self, token: bytes, promises: tuple[bytes, ...]) -> None:
+    def update_domain_members(self, token: bytes, promises: tuple[bytes, ...]) -> None:
         """Send the installed domain token to the device service; raises a Refusal if the service rejects it."""
         self.call(device.SuccessResponse, device.SetDomainTokenRequest(token, promises))
 

@@ -11,7 +11,7 @@ this module can recognize, such as one from before a deletion was cancelled (L3)
 from collections.abc import Iterable
 from typing import Final
 
-from keystead.core.key_stores.store import get_state_of_backed_kms_key
+from keystead.core.key_stores.store import get_kms_key_state_for_key_store
 from keystead.core.keys import scheduled_deletion
 from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_unsigned_shredding_receipt, sign_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
@@ -25,7 +25,7 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import verify_sshsig
 from keystead.services.security_module.module import SecurityModule
 
-_KEY_NOT_DUE_RESPONSE: Final = b""
+_NO_ATTESTATION: Final = b""
 
 
 def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
@@ -36,28 +36,30 @@ def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -
     return tuple([_has_pending_replication(module, head) for head in heads])
 
 
-def prepare_replication_step(
+def continue_replicating_key(
     module: SecurityModule, request: messages.WriteReplication, now: int
-) -> messages.WriteReplicationResponse:
+) -> messages.ReplicationMessagesResponse:
     """Return the next step in replicating a multi-Region key.
 
     If the key's record in this region must be updated first, the response contains that update. Otherwise it contains
     the messages for the other regions. Errors from ``ModuleReplicationMessenger.write_message`` propagate.
     """
     key = module.vault.open_record(request.record)
-    module.executor.require_newest_key_record(key.metadata, now)
-    change = replication.finish_step_waiting_for_replicas(module.vault, key, now)
+    module.executor.reject_outdated_key_record(key.metadata, now)
+    change = replication.build_postponed_change_to_primary_key(module.vault, key, now)
     if change is None:
-        change = replication.stop_awaiting_primary(module.vault, key, module.replication_messages.is_region_untrusted)
+        change = replication.give_up_notifying_primary_of_deletion(
+            module.vault, key, module.replication_messages.is_region_untrusted
+        )
         if change is not None:
             module.event_log.log("related key given up", key=key.metadata.key_id)
     if change is not None:
-        return messages.WriteReplicationResponse(change)
+        return messages.ReplicationMessagesResponse(change)
     related = key.metadata.multi_region
     unacknowledged = (
         () if related is None else filter(module.replication_messages.is_known_region, related.unacknowledged)
     )
-    return messages.WriteReplicationResponse(
+    return messages.ReplicationMessagesResponse(
         None, {region: module.replication_messages.write_message(key, region) for region in unacknowledged}
     )
 
@@ -70,7 +72,7 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
     ``ModuleReplicationMessenger.read_message`` and ``write_message`` propagate.
     """
     key, now = module.vault.open_record(request.record), module.clock.now()
-    module.executor.require_newest_key_record(key.metadata, now)
+    module.executor.reject_outdated_key_record(key.metadata, now)
     with module.replication_messages.read_message(
         request.replication_message, key.metadata.region
     ) as replication_message:
@@ -85,7 +87,7 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
     if change is not None:
         key = module.vault.open_record(apply_key_change(request.record, change.keys[0]))
         module.event_log.log("related key changed", key=key.metadata.key_id, sender=contents.sender.region)
-    contends = replication.has_primary_conflict(key.metadata, contents)
+    contends = replication.do_both_keys_claim_to_be_primary(key.metadata, contents)
     if contends:
         module.event_log.log(
             "two primary keys", level="warning", key=key.metadata.key_id, sender=contents.sender.region
@@ -114,14 +116,14 @@ def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
-    operator = current.state.require_permission_for_domain_changes(OperatorId(request.operator), "the caller")
+    operator = current.state.check_operator_may_change_domain(OperatorId(request.operator), "the caller")
     verify_sshsig(operator.public_key, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
     # A receipt must not claim destruction while another module still holds a root secret that decrypts an old copy of
     # this module's file.
-    module.require_old_root_secrets_erased()
+    module.check_old_root_secrets_are_erased()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     # The record must be the newest one: a deleted replica key may have been created again since.
-    module.executor.require_newest_key_record(key.metadata, module.clock.now())
+    module.executor.reject_outdated_key_record(key.metadata, module.clock.now())
     body = build_unsigned_shredding_receipt(key, current.state, current.hash)
     return messages.ShreddingReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
 
@@ -147,7 +149,7 @@ def _get_key_status(
     if not sealed:
         return "missing"
     try:
-        return get_state_of_backed_kms_key(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
+        return get_kms_key_state_for_key_store(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
     except RecordError:
         return None
 
@@ -167,7 +169,7 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
         change = next_version(vault, key, now)
         # Check for a rollback only if the key is due. The rollback guard tracks a limited number of keys, and a sweep
         # over all keys would evict those in use.
-        module.executor.require_newest_key_record(key.metadata, now)
+        module.executor.reject_outdated_key_record(key.metadata, now)
     except (RotationNotDue, RecordError):
         return None
     module.event_log.log(
@@ -186,9 +188,9 @@ def attest_that_key_may_be_destroyed(module: SecurityModule, head: bytes, now: i
     try:
         key = module.vault.open_record(KeyRecord(head, {}, {}))
         statement = scheduled_deletion.confirm_deletion_is_due(domain, key, now, identity.id, identity.signing)
-        module.executor.require_newest_key_record(key.metadata, now)
+        module.executor.reject_outdated_key_record(key.metadata, now)
     except (EndNotDue, RecordError):
-        return _KEY_NOT_DUE_RESPONSE
+        return _NO_ATTESTATION
     return statement
 
 
@@ -206,7 +208,7 @@ def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, n
     state = module.membership.installed_domain.state
     # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
     due_date = scheduled_deletion.verify_deletion_is_due(state, key, request.statement, module.identity.id, now)
-    module.executor.require_newest_key_record(key.metadata, now)
+    module.executor.reject_outdated_key_record(key.metadata, now)
     change = scheduled_deletion.build_deletion_or_expiry_change(module.vault, key, due_date, now)
     event = "material removed" if change.keys[0].removed else "key ended"
     module.event_log.log(event, key=key.metadata.key_id, account=key.metadata.account, due=due_date)

@@ -19,7 +19,7 @@ from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.signatures import IdentityKey
 
 
-class SigningKeyStoreClient(CustomKeyStoreClient):
+class AuthenticatedKeyStoreClient(CustomKeyStoreClient):
     """A stateless ``CustomKeyStoreClient``: any member can verify the response to another member's request."""
 
     def __init__(self, module: ModuleId, signing: IdentityKey, services: Sequence[OperatorPublicKey]) -> None:

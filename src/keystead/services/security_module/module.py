@@ -10,10 +10,10 @@ from keystead.core.audit import accounts
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
-from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
+from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
-from keystead.core.protocols.event_counts import AUTHORIZED_QUERY_CODEC, AuthorizedCountQuery, CountQuery
+from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, AuthorizedCountQuery, CountQuery
 from keystead.core.protocols.event_lookup import (
     HAS_ERROR_ATTRIBUTE,
     LOOKUP_AUTHORIZATION_CODEC,
@@ -25,26 +25,26 @@ from keystead.core.protocols.module_session.messages import NONCE_BYTES, Greetin
 from keystead.core.protocols.module_session.rewrapping import (
     DomainKeyUsage,
     encode_domain_key_usage_response,
-    validate_domain_key_usage_request,
+    validate_request_for_usage_counts,
 )
 from keystead.errors import DeviceUnavailable, NotAMember, NotWrittenDown, Refusal
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.services.security_module.device import HsmKeyHandle
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.key_stores import SigningKeyStoreClient
+from keystead.services.security_module.key_stores import AuthenticatedKeyStoreClient
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.membership.membership import Membership
-from keystead.services.security_module.membership.tokens import InstalledDomain, wipe_all
+from keystead.services.security_module.membership.tokens import DomainStateWithKeys, wipe_domain_keys
 from keystead.services.security_module.replication import (
+    EmptyRegionDirectory,
     ModuleReplicationMessenger,
-    NoTrustedRegions,
-    TrustedRegionSource,
+    TrustedRegionDirectory,
 )
 from keystead.services.security_module.requests.frame import RequestExecutor
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
 from keystead.services.security_module.requests.sessions import SessionManager
-from keystead.services.security_module.requests.stages import ClientsOfOtherServices
+from keystead.services.security_module.requests.stages import ExternalPartyInterfaces
 from keystead.services.security_module.state.store import ModuleIdentity, StateStore
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
@@ -54,11 +54,11 @@ from keystead.services.security_module.vault.vault import DomainVault
 class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
     """The parties outside its domain that the module trusts. Only its own configuration can add to them."""
 
-    attestation: RecipientVerifier = UnconfiguredAttestationVerifier()
+    attestation: RecipientVerifier = RejectAllAttestationVerifier()
     """Verifies the attestation documents of recipients."""
     key_stores: tuple[OperatorPublicKey, ...] = ()
     """Public keys of key store services."""
-    partners: TrustedRegionSource = NoTrustedRegions()
+    partners: TrustedRegionDirectory = EmptyRegionDirectory()
     """Domains of other regions."""
 
 
@@ -101,7 +101,7 @@ class SecurityModule:
         self.sessions = SessionManager(self.domain_keys, randomness)
         services = trust_anchors.key_stores
         key_stores = (
-            SigningKeyStoreClient(self.identity.id, self.identity.signing, services)
+            AuthenticatedKeyStoreClient(self.identity.id, self.identity.signing, services)
             if services
             else UnconfiguredKeyStoreClient()
         )
@@ -113,7 +113,7 @@ class SecurityModule:
             self.vault,
             self.sessions,
             event_log,
-            ClientsOfOtherServices(
+            ExternalPartyInterfaces(
                 trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_query_authorization
             ),
             trail.record,
@@ -134,7 +134,7 @@ class SecurityModule:
         """Why the domain keys in the module's device are currently unusable; empty if they are usable."""
         self.trail_signed_at_ms = 0
         """When the whole audit trail was last signed, in milliseconds since the Unix epoch; 0 if never."""
-        self.membership = Membership(state_store, pin, randomness, self._use_domain)
+        self.membership = Membership(state_store, pin, randomness, self._apply_new_domain_state)
 
     @property
     def identity(self) -> ModuleIdentity:
@@ -150,10 +150,10 @@ class SecurityModule:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
             self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING)
-            return AUTHORIZED_QUERY_CODEC.encode(AuthorizedCountQuery(module, expires, wanted), sign)
+            return SIGNED_COUNT_QUERY_CODEC.encode(AuthorizedCountQuery(module, expires, wanted), sign)
         is_by_error = wanted.query.attribute == HAS_ERROR_ATTRIBUTE
         self.vault.permitted_level.require_at_least(
-            event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING if is_by_error else accounts.MIN_FORMAT_LEVEL
+            event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING if is_by_error else accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP
         )
         return LOOKUP_AUTHORIZATION_CODEC.encode(AuthorizedLookupQuery(module, expires, wanted), sign)
 
@@ -176,19 +176,19 @@ class SecurityModule:
                 self.device_problem = ""
                 self.event_log.log("device answers")
 
-    def require_in_service(self) -> None:
+    def require_ready_to_serve(self) -> None:
         """Raise NotAMember or DeviceUnavailable unless the module is in service. Clients then try another module."""
         if self.device_problem:
             raise DeviceUnavailable(self.device_problem)
         if not self.is_in_service:
             raise NotAMember("the module is not an active member of the domain")
 
-    def require_old_root_secrets_erased(self) -> None:
+    def check_old_root_secrets_are_erased(self) -> None:
         """Raise NotShredded if a copy of a replaced root secret may still exist in another process.
 
         Such a copy could decrypt old versions of the module's state file.
         """
-        self._state_store.require_old_root_secrets_erased()
+        self._state_store.check_old_root_secrets_are_erased()
 
     def resume(self) -> None:
         """Reload the domain's state and keys from the module's state file after a restart; raises OperatorError."""
@@ -207,9 +207,9 @@ class SecurityModule:
         self.sign_audit_trail()
         self.domain_keys.replace_keys({}, None, frozenset())
         if not self.membership.has_no_domain:
-            wipe_all(self.membership.installed_domain.keys.values())
+            wipe_domain_keys(self.membership.installed_domain.keys.values())
 
-    def make_greeting(self) -> Greeting:
+    def build_first_handshake_message(self) -> Greeting:
         """Return the first message of a connection, which identifies this module and its installed domain token."""
         current = None if self.membership.has_no_domain else self.membership.installed_domain
         return Greeting(
@@ -224,7 +224,7 @@ class SecurityModule:
 
     def report_domain_key_usage(self, content: Buffer) -> bytearray:
         """Return how often each domain key was used, as an encoded response; raises FormatError."""
-        validate_domain_key_usage_request(content)
+        validate_request_for_usage_counts(content)
         operations, refusals = self.domain_keys.operation_counts, self.domain_keys.refusal_counts
         domain_keys = sorted(operations.keys() | refusals.keys())
         return bytearray(
@@ -238,7 +238,7 @@ class SecurityModule:
             )
         )
 
-    def _use_domain(self, current: InstalledDomain) -> None:
+    def _apply_new_domain_state(self, current: DomainStateWithKeys) -> None:
         state = current.state
         serving = self._is_serving_member = self.identity.id in state.active_member_ids and bool(current.keys)
         # A removed member stops using the domain keys at once, and cached keys and sessions of the old state are
@@ -247,13 +247,16 @@ class SecurityModule:
             current.keys if serving else {}, state.newest_key_id if serving else None, state.retired_key_ids
         )
         self.vault.clear_caches()
-        self.hsm_keys.set_members([member.id for member in state.members if member.hsm_rsa_modulus])
+        self.hsm_keys.set_modules_with_hsms([member.id for member in state.members if member.hsm_rsa_modulus])
         self.sessions.set_domain_state(state)
         self.executor.set_domain_state(state)
         self.replication_messages.set_domain_state(state)
         self.operators = {operator.id: operator.public_key.ed25519 for operator in state.operators}
         self.serve_operators = frozenset(
-            (*state.get_operators_with(Permission.SERVE), *state.get_operators_with(Permission.KMIP))
+            (
+                *state.get_operators_with_permission(Permission.SERVE),
+                *state.get_operators_with_permission(Permission.KMIP),
+            )
         )
-        self.carry_operators = frozenset(state.get_operators_with(Permission.CARRY))
+        self.carry_operators = frozenset(state.get_operators_with_permission(Permission.CARRY))
         self.event_log.log("domain installed", domain=state.domain.hex(), version=state.version, keys=len(current.keys))

@@ -28,24 +28,24 @@ from keystead.services.security_module.state.store import ModuleIdentity
 from keystead.services.security_module.vault.vault import DomainVault
 
 
-class TrustedRegionSource(Protocol):
+class TrustedRegionDirectory(Protocol):
     """The domains of other regions that the module's configuration lists as trusted."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the newest known state of the trusted domain in ``region``; None if there is none."""
 
-    def is_known_to_exclude(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Whether the module's list of trusted regions has been loaded and does not include ``region``."""
 
 
-class NoTrustedRegions:
+class EmptyRegionDirectory:
     """The ``TrustedRegionDirectory`` of a module that has no other regions."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None, because no partner domains are configured."""
         return None
 
-    def is_known_to_exclude(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
+    def is_region_untrusted(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
         """Return False, because there is no list of trusted regions to check against."""
         return False
 
@@ -54,7 +54,7 @@ class ModuleReplicationMessenger:
     """Implements ``ReplicationMessenger`` for operations. Owned by the event loop."""
 
     def __init__(
-        self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: TrustedRegionSource
+        self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: TrustedRegionDirectory
     ) -> None:
         """Sign with this identity, and exchange messages with these partners."""
         self._identity = identity
@@ -72,7 +72,7 @@ class ModuleReplicationMessenger:
 
     def is_region_untrusted(self, region: Region) -> bool:
         """Whether the configuration lists no trusted domain for the region."""
-        return self._partners.is_known_to_exclude(region)
+        return self._partners.is_region_untrusted(region)
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Build and sign a message that sends a multi-Region key's shared properties to the region ``to``.
@@ -112,7 +112,7 @@ class ModuleReplicationMessenger:
             members = [member for member in partner.members if member.id in partner.active_member_ids]
             return replication_messages.sign_message(contents, material, members, identity.signing)
 
-    def read_contents(self, message: bytes, region: Region) -> MessageContents:
+    def read_message_contents(self, message: bytes, region: Region) -> MessageContents:
         """Verify a replication message for this region, and return its contents.
 
         See ``ReplicationMessenger.read_message_contents`` for the exceptions.

@@ -7,7 +7,7 @@ dispatches. A rejected frame or a malformed message closes the connection. A rej
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
-from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, NumberedRequest
+from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, RequestEnvelope
 from keystead.core.protocols.module_session.rewrapping import DOMAIN_KEY_USAGE_FRAME_TYPE, REWRAP_FRAME_TYPE
 from keystead.core.protocols.module_session.work import KMS_REQUEST_FRAME_TYPE, get_content_kind
 from keystead.errors import DeviceUnavailable, FormatError, MayNotRewrap, NotPermitted, Refusal
@@ -23,7 +23,7 @@ class ModuleHandler(ChannelHandler):
     def __init__(self, module: SecurityModule) -> None:
         """Serve connections of this module."""
         self._module = module
-        self._connection = ModuleSideConnection(module.make_greeting())
+        self._connection = ModuleSideConnection(module.build_first_handshake_message())
         self._channel: Channel | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
@@ -63,19 +63,19 @@ class ModuleHandler(ChannelHandler):
     def _handle_frame(self, frame: Buffer) -> bytes:
         module = self._module
         now = module.clock.now()
-        operator, content = self._connection.open(frame, module.operators, now)
+        operator, content = self._connection.open_request(frame, module.operators, now)
         try:
             response = self._dispatch_frame(content, operator, now)
         finally:
             wipe(content)
         try:
-            return self._connection.seal(response)
+            return self._connection.seal_response(response)
         finally:
             wipe(response)
 
     def _dispatch_frame(self, content: bytearray, operator: OperatorId, now: int) -> bytearray:
         module = self._module
-        module.require_in_service()
+        module.require_ready_to_serve()
         kind = get_content_kind(content)
         if kind == KMS_REQUEST_FRAME_TYPE:
             # Stops any other operator with a session, such as the coordinator or the link service, from submitting
@@ -100,7 +100,7 @@ class ModuleHandler(ChannelHandler):
         if isinstance(refusal, DeviceUnavailable):
             self._module.report_device_failure(str(refusal))
 
-    def _handle_control_message(self, call: NumberedRequest) -> bytes:
+    def _handle_control_message(self, call: RequestEnvelope) -> bytes:
         try:
             response = control.handle_message(self._module, self._connection, call.request, self._module.clock.now())
         except Refusal as refusal:

@@ -12,7 +12,7 @@ from keystead.core.objects.amendments import (
     MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES,
     ObjectMetadataUpdate,
     build_path_for_metadata_update,
-    build_path_of_updated_bucket_marker,
+    build_path_of_bucket_marker,
     build_prefix_for_metadata_updates,
     decode_metadata_update,
     encode_metadata_update,
@@ -21,15 +21,15 @@ from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, quote_name
-from keystead.services.storage.stored_listings import list_pages
+from keystead.services.storage.stored_listings import iter_object_listing_pages
 from keystead.services.storage.ttl_cache import CACHE_TTL_SECONDS, TtlCache
 
 FormatLevelReader: TypeAlias = Callable[[], Awaitable[int]]
 """Returns the installation's current format level."""
 _MAX_ATTEMPTS_TO_WRITE_METADATA: Final = 3
-_BUCKET_MARKER_VALUE_WHILE_PROPAGATING: Final = b"soon"
+_UPDATES_ANNOUNCED_MARKER: Final = b"soon"
 """Content of the marker object that says a bucket has amendments, while a service may have cached its absence."""
-_BUCKET_MARKER_VALUE_WHEN_ACTIVE: Final = b"now"
+_UPDATES_ENABLED_MARKER: Final = b"now"
 """Content of that marker object once every storage service looks for amendments in the bucket."""
 
 
@@ -88,7 +88,7 @@ class MetadataUpdateStore:
         # Also look for the amendments themselves. If only the bucket's marker object were checked and it got lost, all
         # objects would fall back to their original keys and tags.
         return bool(
-            await self._cache.read(build_path_of_updated_bucket_marker(bucket))
+            await self._cache.read(build_path_of_bucket_marker(bucket))
         ) or await self._cache.prefix_has_objects(build_prefix_for_metadata_updates(ObjectName(bucket, "")))
 
     async def enable_for_bucket(self, bucket: str) -> None:
@@ -97,13 +97,13 @@ class MetadataUpdateStore:
         Services skip that check in buckets without such records, because it costs one more object store request per
         client request.
         """
-        marker = build_path_of_updated_bucket_marker(bucket)
+        marker = build_path_of_bucket_marker(bucket)
         content, _ = await self._store.get(marker)
-        if content == _BUCKET_MARKER_VALUE_WHEN_ACTIVE:
+        if content == _UPDATES_ENABLED_MARKER:
             return
-        await self._store.put(marker, _BUCKET_MARKER_VALUE_WHILE_PROPAGATING)
+        await self._store.put(marker, _UPDATES_ANNOUNCED_MARKER)
         await asyncio.sleep(2 * CACHE_TTL_SECONDS)  # twice, because the clocks of hosts can run at different rates
-        await self._store.put(marker, _BUCKET_MARKER_VALUE_WHEN_ACTIVE)
+        await self._store.put(marker, _UPDATES_ENABLED_MARKER)
         self._cache.invalidate(marker)
 
     async def write(self, name: ObjectName, envelope: str, amendment: ObjectMetadataUpdate, expected_etag: str) -> bool:
@@ -137,7 +137,7 @@ class MetadataUpdateStore:
         return tuple(
             [
                 f"{SYSTEM_BUCKET}/{entry.text}"
-                async for page in list_pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={prefix}")
+                async for page in iter_object_listing_pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={prefix}")
                 for entry in page.iterfind("{*}Contents/{*}Key")
             ]
         )

@@ -50,7 +50,7 @@ class ChunkSignatureVerifier:
         self._digests: list[bytes] = []
         self._signature = ""
 
-    async def add(self, digest: bytes, signature: str) -> None:
+    async def add_chunk(self, digest: bytes, signature: str) -> None:
         """Queue a chunk, and verify the batch once it is full; raises ServiceError for a wrong signature."""
         self._digests.append(digest)
         self._signature = signature
@@ -88,9 +88,9 @@ class RequestBody:
 
         Values from trailers are filled in later.
         """
-        self._expect_checksums(headers)
+        self._parse_checksum_headers(headers)
 
-    def _expect_checksums(self, headers: Mapping[str, str]) -> None:
+    def _parse_checksum_headers(self, headers: Mapping[str, str]) -> None:
         for algorithm, value in extract_checksums(headers).items():
             self._expected_checksums[f"{CHECKSUM_HEADER_PREFIX}{algorithm}"] = (create_digest(algorithm), value)
         if "content-md5" in headers:
@@ -172,7 +172,7 @@ class RequestBody:
                     digest.update(data)
                 yield data
             if signatures is not None:
-                await signatures.add(digest.digest(), signature)
+                await signatures.add_chunk(digest.digest(), signature)
             if size and await _read_line(content):
                 raise _build_malformed_chunk_error()
         if signatures is not None:
@@ -200,7 +200,7 @@ class RequestBody:
             name, _, value = (part.strip() for part in line.decode("latin-1").partition(":"))
             if name.lower() == _TRAILER_SIGNATURE_HEADER:
                 if self._signatures is not None:
-                    await self._signatures.add(hashlib.sha256(signed).digest(), value)
+                    await self._signatures.add_chunk(hashlib.sha256(signed).digest(), value)
                     await self._signatures.flush(is_trailer=True)
                 signed = b""
                 continue

@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import ClientResponse
 from aiohttp.web import BaseRequest, Response
 
-from keystead.core.objects.amendments import build_path_of_updated_bucket_marker
+from keystead.core.objects.amendments import build_path_of_bucket_marker
 from keystead.core.objects.bucket_creation import (
     S3_GLOBAL_ENDPOINT_REGION,
     CreateBucketConfiguration,
@@ -46,13 +46,13 @@ from keystead.services.storage.object_store import (
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_response, extract_object_headers
 from keystead.services.storage.store_products import ObjectStoreSoftware
-from keystead.services.storage.stored_listings import list_pages
+from keystead.services.storage.stored_listings import iter_object_listing_pages
 from keystead.services.storage.stored_objects import Replaced, build_object_path, retry_on_conflict
 from keystead.services.storage.suspended_expiration import (
     check_rules_against_versioning_state,
-    check_versioning_suspension,
+    check_versioning_can_be_suspended,
 )
-from keystead.services.storage.upload_records import delete_upload_records, list_upload_digests
+from keystead.services.storage.upload_records import delete_upload_records, list_hashed_upload_ids
 
 _MAX_CONFIGURATION_BYTES: Final = 1024 * 1024
 """Maximum size of a bucket configuration in a request."""
@@ -165,14 +165,14 @@ class BucketHandler:
         amendment_paths = await self._amendments.list_paths_of_updates(received.parsed.target)
         uploads: set[str] = set()
         with suppress(ServiceError):  # if this fails, the daily cleanup finds the uploads' records
-            uploads = await list_upload_digests(self._store, bucket)
+            uploads = await list_hashed_upload_ids(self._store, bucket)
         response, content = await self._store.read("DELETE", bucket)
         if response.status != HTTPStatus.NOT_FOUND:  # the first attempt may have ended halfway
             require_success(response, content)
         # Confirm the deletion, so that one wrong response cannot make this delete live objects' current data keys.
         if not await self._is_bucket_missing(bucket):
             raise build_store_unavailable_error()
-        await self._amendments.delete((*amendment_paths, build_path_of_updated_bucket_marker(bucket)))
+        await self._amendments.delete((*amendment_paths, build_path_of_bucket_marker(bucket)))
         for digest in uploads:
             await delete_upload_records(self._store, digest)
         await self._release_name(decision.account, bucket)
@@ -199,7 +199,7 @@ class BucketHandler:
         query += f"&start-after={quote_name(owner_prefix + after)}" if after else ""
         found = [
             (entry.findtext("{*}Key", "").removeprefix(owner_prefix), entry.findtext("{*}LastModified", ""))
-            async for page in list_pages(self._store, SYSTEM_BUCKET, query)
+            async for page in iter_object_listing_pages(self._store, SYSTEM_BUCKET, query)
             for entry in page.iterfind("{*}Contents")
         ]
         entries = [("Bucket", {"Name": name, "CreationDate": created}) for name, created in found[:max_buckets]]
@@ -266,7 +266,7 @@ class BucketHandler:
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         is_suspension = received.parsed.operation.name == "PutBucketVersioning" and b"Suspended" in body
         if is_suspension:
-            await check_versioning_suspension(self._store, target.bucket)
+            await check_versioning_can_be_suspended(self._store, target.bucket)
         response, content = await self._store.read(http.method, name, query, headers, body)
         _raise_for_object_store_error(response, content, is_on_object=bool(target.key))
         if is_suspension:

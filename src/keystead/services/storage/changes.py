@@ -28,8 +28,8 @@ from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.orphans import find_orphaned_metadata_updates
 from keystead.services.storage.responses import build_encryption_headers, build_xml_response
 from keystead.services.storage.stored_objects import (
+    AuthorizingObjectReader,
     Replaced,
-    RequestAwareObjectReader,
     StoredObject,
     build_object_path,
     build_query_string_for_object,
@@ -47,7 +47,7 @@ class ObjectMetadataHandler:
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: RequestAwareObjectReader,
+        reader: AuthorizingObjectReader,
         amendments: MetadataUpdateStore,
         clock: Clock,
     ) -> None:
@@ -77,7 +77,7 @@ class ObjectMetadataHandler:
             await self._key_provider.authorize_request(received)
             raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
         amended = await self.update_metadata(
-            target, lambda: self._reader.find_for_request(received, target, {}), rewrap_data_key
+            target, lambda: self._reader.find_object_for_client(received, target, {}), rewrap_data_key
         )
         return Response(status=HTTPStatus.NO_CONTENT, headers=build_encryption_headers(amended.data_keys[0].key_arn))
 

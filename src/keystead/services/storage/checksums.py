@@ -11,7 +11,7 @@ from awscrt import checksums
 from keystead.errors import ServiceError
 
 CHECKSUM_HEADER_PREFIX: Final = "x-amz-checksum-"
-_NON_CHECKSUM_SUFFIXES: Final = ("type", "algorithm", "mode")
+_CHECKSUM_OPTION_HEADER_SUFFIXES: Final = ("type", "algorithm", "mode")
 """Headers with the checksum prefix and one of these suffixes contain no checksum."""
 
 
@@ -70,7 +70,7 @@ def extract_checksums(headers: Mapping[str, str]) -> dict[str, str]:
         for name, value in headers.items()
         if name.startswith(CHECKSUM_HEADER_PREFIX)
     }
-    return {name: value for name, value in found.items() if name not in _NON_CHECKSUM_SUFFIXES}
+    return {name: value for name, value in found.items() if name not in _CHECKSUM_OPTION_HEADER_SUFFIXES}
 
 
 def validate_checksum_format(expected: Mapping[str, tuple[Digest, str]]) -> None:

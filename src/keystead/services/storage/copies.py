@@ -66,7 +66,7 @@ class CopyHandler(ObjectHandlerBase):
                 "This copy request is illegal because it is trying to copy an object to itself without changing the "
                 "object's metadata, storage class, website redirect location or encryption attributes.",
             )
-        replaces_source = await self._replaces_current_version(received.parsed)
+        replaces_source = await self._would_overwrite_source(received.parsed)
         # Only a write lets the store evaluate these headers: Ceph ignores If-None-Match: * in a HEAD request.
         needs_write = _select_lock_headers(received.parsed.headers) or "if-none-match" in received.parsed.headers
         if replaces_source and not needs_write and await self._amendments.is_enabled():
@@ -76,7 +76,7 @@ class CopyHandler(ObjectHandlerBase):
                 return await self._copy_in_place(received)
         return await retry_on_conflict(lambda: self._copy_content(received, http, replaces_source=replaces_source))
 
-    async def _replaces_current_version(self, request: ObjectRequest) -> bool:
+    async def _would_overwrite_source(self, request: ObjectRequest) -> bool:
         """Whether the copy would overwrite the source object instead of adding a new version."""
         source, target = request.source, request.target
         if source not in (target, replace(target, version=NULL_VERSION)):

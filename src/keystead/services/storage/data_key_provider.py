@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.requests import ObjectRequest
-from keystead.core.protocols.authentication import KmsRequestWithProof, StorageRequest
+from keystead.core.protocols.authentication import AuthenticatedKmsRequest, StorageRequest
 from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import AccountId, Region, parse_arn
@@ -46,7 +46,7 @@ class AuthenticationService(Protocol):
 class KeyService(Protocol):
     """Executes KMS requests on the security modules."""
 
-    async def execute(self, request: KmsRequestWithProof, voucher: bytes, region: Region) -> bytes:
+    async def execute(self, request: AuthenticatedKmsRequest, voucher: bytes, region: Region) -> bytes:
         """Return the response body of a KMS request; raises ServiceError, PeerUnavailable."""
 
 
@@ -92,7 +92,7 @@ class DataKeyProvider:
 
     async def generate_data_key(self, received: ReceivedRequest, *, has_parts: bool) -> DataKey:
         """Return a new data key for the object being uploaded. Raises ServiceError or PeerUnavailable."""
-        response, _ = await self._call_kms_creating_default_key_if_needed(received)
+        response, _ = await self._authorize_and_call_kms(received)
         return DataKey(
             Secret.from_bytes_erasing_original(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
         )
@@ -119,7 +119,7 @@ class DataKeyProvider:
             raise
         return secrets
 
-    async def verify_chunks(self, received: ReceivedRequest, chunks: SignedChunks) -> None:
+    async def verify_chunk_signatures(self, received: ReceivedRequest, chunks: SignedChunks) -> None:
         """Have the authentication service verify the chunk signatures of a streaming upload.
 
         Raises ServiceError or PeerUnavailable.
@@ -142,7 +142,7 @@ class DataKeyProvider:
         """
 
         async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:
-            response, permitted = await self._call_kms_creating_default_key_if_needed(
+            response, permitted = await self._authorize_and_call_kms(
                 received, data_keys=chosen, copies_tags=copies_tags
             )
             plaintext = (await self._execute_key_request(permitted, 1)).plaintext if needs_plaintext else bytes(1)
@@ -153,7 +153,7 @@ class DataKeyProvider:
 
         return await _try_data_key_copies_newest_first((stored,), encrypt)
 
-    async def _call_kms_creating_default_key_if_needed(
+    async def _authorize_and_call_kms(
         self,
         received: ReceivedRequest,
         **extra_fields: Any,  # noqa: ANN401 - as above

@@ -33,7 +33,7 @@ from keystead.services.storage.versions import (
     build_invalid_version_error,
     read_versioning,
 )
-from keystead.services.storage.writes import check_no_concurrent_write, needs_exclusive_commit, track_write
+from keystead.services.storage.writes import check_no_concurrent_write, needs_exclusive_commit, track_overlapping_writes
 
 _ALLOWED_ELEMENTS: Final = frozenset(("Key", "VersionId", "ETag"))
 _EMPTY_VERSION_LIST: Final = ObjectVersions()
@@ -141,14 +141,14 @@ async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> A
     Inside the ``with`` block, the caller sends the accepted deletions to the object store. This function then cleans
     up, because some stores delete an object's ``null`` version only partly.
     """
-    async with track_write(store, [deletion.name for deletion in deletions]) as write:
+    async with track_overlapping_writes(store, [deletion.name for deletion in deletions]) as write:
         # Wait for exclusive access before planning, so that two conditional deletions take turns instead of rejecting
         # each other.
         if needs_exclusive_commit(store, is_conditional=any(deletion.etag for deletion in deletions)):
             await store.running_writes.begin_commit(write)
         plan = await _plan_deletions(store, deletions, write)
         yield plan
-        await _finish_null_version_deletions(store, plan)
+        await _clean_up_after_deleting_null_versions(store, plan)
 
 
 async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], write: InFlightWrite) -> _DeletionPlan:
@@ -195,7 +195,7 @@ def _adapt_deletion_to_suspended_versioning(deletion: Deletion, stack: ObjectVer
     return replace(deletion, name=replace(deletion.name, version=NULL_VERSION))
 
 
-async def _finish_null_version_deletions(store: ObjectStore, plan: _DeletionPlan) -> None:
+async def _clean_up_after_deleting_null_versions(store: ObjectStore, plan: _DeletionPlan) -> None:
     names = dict.fromkeys(deletion.name for deletion in plan.accepted if deletion.name.version == NULL_VERSION)
     for name in names:
         if name.key in plan.stacks:

@@ -11,10 +11,10 @@ from keystead.core.keys.repository import KeyReader, KeyWriter
 from keystead.errors import DuplicateError, PeerUnavailable, RepositoryUnavailable
 
 _POLL_INTERVAL_SECONDS: Final = 0.1
-_MAX_POLL_ATTEMPTS: Final = 100
+_MAX_POLLS_FOR_NEW_KEY: Final = 100
 
 
-class CoordinatorBackedKeyWriter(KeyWriter):
+class KeyCreationWaiter(KeyWriter):
     """Waits until a coordinator has stored a new key. Owned by one event loop."""
 
     def __init__(self, reader: KeyReader) -> None:
@@ -33,7 +33,7 @@ class CoordinatorBackedKeyWriter(KeyWriter):
             raise RepositoryUnavailable(
                 "the storage service cannot update a key's last-used time; the coordinator will store it"
             )
-        for _ in range(_MAX_POLL_ATTEMPTS):
+        for _ in range(_MAX_POLLS_FOR_NEW_KEY):
             if await self._reader.get_durable_record(change.keys[0].key_id) is not None:
                 return
             for alias in change.aliases:

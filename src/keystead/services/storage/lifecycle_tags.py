@@ -31,7 +31,7 @@ from keystead.services.storage.stored_objects import (
 )
 from keystead.services.storage.versions import VERSION_HEADER
 
-_MAX_CHECKED_VERSIONS: Final = 100_000
+_MAX_OBJECT_VERSIONS_PER_TAG_RULE: Final = 100_000
 
 
 class LifecycleConflict(ServiceError):
@@ -49,7 +49,7 @@ class LifecycleConflict(ServiceError):
 async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags: Mapping[str, str]) -> None:
     """Raise LifecycleConflict if these tags would make a lifecycle rule apply incorrectly to the object."""
     if tags != stored_object.state.tags:
-        await _check_version(
+        await _check_tag_filters_against_object(
             store, find_tag_filters(await read_lifecycle_rules(store, stored_object.name.bucket)), stored_object, tags
         )
 
@@ -99,10 +99,10 @@ async def _check_version_against_tag_filters(
             return
         raise
     stored_object.response.close()
-    await _check_version(store, filters, stored_object, stored_object.state.tags)
+    await _check_tag_filters_against_object(store, filters, stored_object, stored_object.state.tags)
 
 
-async def _check_version(
+async def _check_tag_filters_against_object(
     store: ObjectStore, filters: Collection[TagFilter], stored_object: StoredObject, tags: Mapping[str, str]
 ) -> None:
     filters = [
@@ -132,10 +132,11 @@ async def _read_original_tags(store: ObjectStore, stored_object: StoredObject) -
 async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncIterator[ObjectName]:
     listing, marker, count = ObjectStoreListing(store, bucket, LIST_OBJECT_VERSIONS_API), ("", ""), 0
     while listing.has_more:
-        if count >= _MAX_CHECKED_VERSIONS:
+        if count >= _MAX_OBJECT_VERSIONS_PER_TAG_RULE:
             raise ServiceError(
                 "NotImplemented",
-                f"A new lifecycle rule with a tag filter can cover at most {_MAX_CHECKED_VERSIONS:,} object versions "
+                f"A new lifecycle rule with a tag filter can cover at most {_MAX_OBJECT_VERSIONS_PER_TAG_RULE:,} "
+                "object versions "
                 "in this bucket, because some objects were modified after their upload and each version must be "
                 "checked. Split the rule into rules with longer prefixes, so that each covers fewer versions.",
             )

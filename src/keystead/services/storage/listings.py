@@ -113,7 +113,7 @@ async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
             with suppress(FormatError):  # not written by the storage service
                 if not page.add(entry, decode_object_key(name), identifier):
                     return
-            if listing.name_resolver.is_running_out_of_lookups and page.last_key:
+            if listing.name_resolver.is_near_request_limit and page.last_key:
                 page.is_truncated = True
                 return
         if page.last_key in page.prefixes[-1:]:

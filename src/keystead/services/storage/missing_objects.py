@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET, find_required_object
+from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET, get_object_that_must_exist
 from keystead.errors import ServiceError
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore, StoreError
@@ -21,7 +21,7 @@ async def hide_missing_object(key_provider: DataKeyProvider, received: ReceivedR
     try:
         yield
     except ServiceError as error:
-        if error.code in _MISSING_OBJECT_CODES and find_required_object(received.parsed) is not None:
+        if error.code in _MISSING_OBJECT_CODES and get_object_that_must_exist(received.parsed) is not None:
             permitted = await key_provider.authorize_request(received)
             if permitted.request.content == CALLER_MAY_NOT_LIST_BUCKET:
                 raise ServiceError("AccessDenied", "Access Denied") from None

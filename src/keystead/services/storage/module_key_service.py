@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from keystead.core.operations.table import find_operation
-from keystead.core.protocols.authentication import AuthenticatedRequest, KmsRequestWithProof
+from keystead.core.protocols.authentication import AuthenticatedKmsRequest, AuthenticatedRequest
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
@@ -18,7 +18,7 @@ class SecurityModuleKmsClient(KeyService):
         self._admission = admission
         self._executions = executions
 
-    async def execute(self, request: KmsRequestWithProof, voucher: bytes, region: Region) -> bytes:
+    async def execute(self, request: AuthenticatedKmsRequest, voucher: bytes, region: Region) -> bytes:
         """Return the response body of a KMS request; raises ServiceError, PeerUnavailable."""
         execution = self._executions.get(region)
         if execution is None:

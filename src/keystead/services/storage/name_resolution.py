@@ -18,14 +18,14 @@ _MAX_QUERIES_PER_PAGE: Final = 2_000
 """Limit on object store queries for one page of a listing. A name with 30 control characters needs half of them."""
 
 
-class GarbledObjectNameResolver:
+class OriginalObjectNameFinder:
     """Resolves the names of one page, with a bounded number of queries."""
 
     def __init__(self) -> None:
         self._query_count = 0
 
     @property
-    def is_running_out_of_lookups(self) -> bool:
+    def is_near_request_limit(self) -> bool:
         """Whether the listing page should end early, because resolving names has taken too many requests.
 
         Each page may send the object store ``_MAX_QUERIES_PER_PAGE`` requests, and a single name can need half of them.

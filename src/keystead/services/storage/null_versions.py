@@ -67,7 +67,7 @@ class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
         if (
             version_id == NULL_VERSION
             and self.has_null_delete_marker
-            and len({_is_ascending_version_id(v.id) for v in remaining}) > 1
+            and len({_starts_with_plain_timestamp(v.id) for v in remaining}) > 1
         ):
             raise ServiceError(
                 "NotImplemented",
@@ -97,7 +97,7 @@ def build_null_delete_marker_error() -> ServiceError:
     )
 
 
-def _is_ascending_version_id(version_id: str) -> bool:
+def _starts_with_plain_timestamp(version_id: str) -> bool:
     """Whether a SeaweedFS version ID starts with a plain timestamp instead of the usual inverted one.
 
     Such IDs sort oldest first. SeaweedFS creates them after a ``null`` delete marker.
@@ -138,7 +138,11 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
 
     If it is, delete the new version and raise ServiceError.
     """
-    if store.product is not ObjectStoreSoftware.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
+    if (
+        store.product is not ObjectStoreSoftware.SEAWEEDFS
+        or not version_id
+        or not _starts_with_plain_timestamp(version_id)
+    ):
         return
     if ObjectVersions(await list_versions(store, name)).has_null_delete_marker:
         await store.read(

@@ -41,7 +41,7 @@ class ObjectLockHandler(ObjectHandlerBase):
         stored_object.response.close()
         name = replace(name, version=stored_object.response.headers.get(VERSION_HEADER, name.version))
         if self._store.product is ObjectStoreSoftware.SEAWEEDFS:
-            await self._prepare_for_seaweedfs_lock(replace(stored_object, name=name))
+            await self._save_headers_before_object_lock(replace(stored_object, name=name))
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         response, content = await self._store.read(
             "PUT", build_object_path(name), build_query_string_for_object(name, subresource), headers, body
@@ -49,7 +49,7 @@ class ObjectLockHandler(ObjectHandlerBase):
         require_success(response, content)
         return Response(headers=extract_object_headers(response))
 
-    async def _prepare_for_seaweedfs_lock(self, stored_object: StoredObject) -> None:
+    async def _save_headers_before_object_lock(self, stored_object: StoredObject) -> None:
         """Save an object's headers in a separate record before its retention period or legal hold is set.
 
         SeaweedFS drops the content type when either is set. The object's authentication tag covers the content type, so

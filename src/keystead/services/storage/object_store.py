@@ -42,7 +42,7 @@ _ERROR_CODE_BY_STATUS: Final[Mapping[int, str]] = {
     HTTPStatus.NOT_IMPLEMENTED: "NotImplemented",
 }
 """Fallback codes for errors that have no body, or a code that Amazon S3 does not use."""
-_S3_ERROR_CODES_TEXT: Final = """
+_SPACE_SEPARATED_S3_ERROR_CODES: Final = """
 AccessDenied AccessForbidden BadDigest BadRequest BucketAlreadyExists BucketAlreadyOwnedByYou BucketNotEmpty
 ConditionalRequestConflict EntityTooLarge EntityTooSmall ExpiredToken IllegalVersioningConfigurationException
 IncompleteBody InvalidAccessKeyId InvalidArgument InvalidBucketName InvalidBucketState InvalidDigest
@@ -53,7 +53,7 @@ NoSuchObjectLockConfiguration NoSuchTagSet NoSuchUpload NoSuchVersion NotImpleme
 ObjectLockConfigurationNotFoundError OperationAborted PreconditionFailed QuotaExceeded RequestTimeTooSkewed
 RequestTimeout SignatureDoesNotMatch TooManyBuckets
 """
-_S3_ERROR_CODES: Final = frozenset(_S3_ERROR_CODES_TEXT.split())
+_S3_ERROR_CODES: Final = frozenset(_SPACE_SEPARATED_S3_ERROR_CODES.split())
 """The codes that are passed on to clients. Each becomes a metric label, so the object store must not add others."""
 _CREDENTIAL_ERROR_CODES: Final = frozenset(
     ("ExpiredToken", "InvalidAccessKeyId", "RequestTimeTooSkewed", "SignatureDoesNotMatch")

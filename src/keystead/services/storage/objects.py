@@ -51,7 +51,7 @@ class ObjectHandler(ObjectHandlerBase):
 
     async def put(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Store an object."""
-        body = RequestBody(http, received.parsed.headers, partial(self._key_provider.verify_chunks, received))
+        body = RequestBody(http, received.parsed.headers, partial(self._key_provider.verify_chunk_signatures, received))
         if body.size > MAX_UPLOAD_BYTES:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
         described = parse_object_metadata_headers(received.parsed.headers)
@@ -151,7 +151,7 @@ class ObjectHandler(ObjectHandlerBase):
     async def _get(self, received: ReceivedRequest, http: BaseRequest, transfer: TransferProgress) -> StreamResponse:
         headers = received.parsed.headers
         is_whole = "range" not in headers and _PART_NUMBER_PARAMETER not in received.parsed.parameters
-        stored_object = await self._reader.find_for_request(
+        stored_object = await self._reader.find_object_for_client(
             received,
             received.parsed.target,
             select_headers(headers, _READ_CONDITION_HEADERS),

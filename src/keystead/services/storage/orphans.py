@@ -31,12 +31,12 @@ from keystead.services.storage.stored_listings import (
 )
 from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
 
-_LISTINGS_THAT_CONFIRM_DELETION: Final = (LIST_OBJECT_VERSIONS_API, LIST_OBJECTS_API, LIST_OBJECT_VERSIONS_API)
+_LIST_APIS_TO_CONFIRM_DELETION: Final = (LIST_OBJECT_VERSIONS_API, LIST_OBJECTS_API, LIST_OBJECT_VERSIONS_API)
 """The listings that must all agree. Stores implement the two kinds separately, so one can expose the other's bug.
 
 Versions are listed twice, because only that kind of listing shows noncurrent versions.
 """
-_UNLISTABLE_CHARACTERS: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
+_CHARACTERS_THAT_BREAK_LISTINGS: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
 """SeaweedFS cannot write these characters into a listing of versions, and may skip the entries that follow."""
 _MAX_VERSIONS_PER_REQUEST: Final = 32
 """Maximum number of versions of one key to inspect while a client waits. The daily cleanup handles keys with more."""
@@ -56,7 +56,7 @@ async def find_orphaned_metadata_updates(
     """
     candidates = set(amendments)
     try:
-        for kind in _LISTINGS_THAT_CONFIRM_DELETION:
+        for kind in _LIST_APIS_TO_CONFIRM_DELETION:
             if candidates:
                 candidates -= await _find_metadata_updates_in_use(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
@@ -113,7 +113,7 @@ async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingApi)
     name = version = ""
     while listing.has_more:
         async for name, entry in listing.read_page(prefix, name, version):  # noqa: B020 - the next page follows this name
-            if _UNLISTABLE_CHARACTERS.search(name):
+            if _CHARACTERS_THAT_BREAK_LISTINGS.search(name):
                 raise _Inconclusive
             if prefix and name > prefix:
                 return

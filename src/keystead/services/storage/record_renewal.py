@@ -9,9 +9,9 @@ from keystead.core.protocols.authentication import MAX_BUCKETS_PER_REENCRYPTION,
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX, BucketRecordStore
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.stored_listings import list_pages
+from keystead.services.storage.stored_listings import iter_object_listing_pages
 
-POLL_INTERVAL_SECONDS: Final = 60.0
+KEY_ROTATION_POLL_SECONDS: Final = 60.0
 """How often to check for a new sealing key."""
 RenewRecords: TypeAlias = Callable[[int, Sequence[tuple[str, bytes]]], Awaitable[ResealBucketRecordsResponse]]
 """Calls the authentication service to reseal records; raises PeerUnavailable."""
@@ -36,7 +36,7 @@ class BucketRecordReencryptor:
                 pass  # a service of version 0.2 never rotates its key
             except ServiceError as error:
                 report(str(error))
-            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+            await asyncio.sleep(KEY_ROTATION_POLL_SECONDS)
 
     async def poll(self) -> None:
         """Re-encrypt all bucket records if their key has been rotated; raises PeerUnavailable, ServiceError.
@@ -56,7 +56,9 @@ class BucketRecordReencryptor:
         """
         await self._records.ensure_system_bucket()
         are_renewed = True
-        async for page in list_pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={BUCKET_RECORDS_PREFIX}"):
+        async for page in iter_object_listing_pages(
+            self._store, SYSTEM_BUCKET, f"list-type=2&prefix={BUCKET_RECORDS_PREFIX}"
+        ):
             names = [
                 entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
                 for entry in page.iterfind("{*}Contents")

@@ -9,7 +9,7 @@ from xml.etree.ElementTree import Element
 import msgspec
 
 from keystead.core.objects.documents import get_local_name, parse_document
-from keystead.services.storage.name_resolution import GarbledObjectNameResolver
+from keystead.services.storage.name_resolution import OriginalObjectNameFinder
 from keystead.services.storage.object_store import (
     ObjectStore,
     build_store_unavailable_error,
@@ -27,7 +27,7 @@ afterwards.
 """
 
 
-async def list_pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[Element]:
+async def iter_object_listing_pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[Element]:
     """Yield all pages of a listing of objects in the object store."""
     token = ""
     while True:
@@ -82,7 +82,7 @@ class ObjectStoreListing:
         self._store = store
         self._bucket = bucket
         self._kind = kind
-        self.name_resolver = GarbledObjectNameResolver()
+        self.name_resolver = OriginalObjectNameFinder()
         self.has_more = True
         """Whether entries follow the page that was read last."""
 
@@ -124,7 +124,7 @@ class ObjectStoreListing:
         self.has_more = page.findtext("{*}IsTruncated") == "true"
 
         async def resolve_name(entry: Element) -> str:
-            has_prefix = partial(self._is_listed, entry, name, identifier)
+            has_prefix = partial(self._is_entry_on_page, entry, name, identifier)
             return (
                 _decode_listed_name(entry)
                 if is_encoded
@@ -141,10 +141,10 @@ class ObjectStoreListing:
             while deferred_names and listed.startswith(deferred_names[0]):
                 shorter = deferred_names.pop(0)
                 found = self._select_entries(await self._fetch_page(shorter + _VERSIONS_DIRECTORY_SUFFIX))
-                fetched.update(map(_get_unique_fields_of_version, found))
+                fetched.update(map(_get_identifying_fields, found))
                 for item in _select_versions_after(found, identifier) if shorter == name else found:
                     yield shorter, item
-            if not fetched or _get_unique_fields_of_version(entry) not in fetched:
+            if not fetched or _get_identifying_fields(entry) not in fetched:
                 yield listed, entry
 
     async def _list_versions_older_than_null_version(self, name: str) -> list[Element]:
@@ -171,13 +171,13 @@ class ObjectStoreListing:
     def _select_entries(self, page: Element) -> list[Element]:
         return [element for element in page if get_local_name(element) in self._kind.entry_elements]
 
-    async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
+    async def _is_entry_on_page(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
         """Fetch one page of the listing, and return whether it contains ``entry``.
 
         The other arguments select the page, as in ``_fetch_page``.
         """
-        return _get_unique_fields_of_version(entry) in map(
-            _get_unique_fields_of_version, await self._fetch_page(prefix, name, identifier)
+        return _get_identifying_fields(entry) in map(
+            _get_identifying_fields, await self._fetch_page(prefix, name, identifier)
         )
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
@@ -238,6 +238,6 @@ def _select_versions_after(versions: list[Element], identifier: str) -> list[Ele
     return [] if identifier == "null" else versions  # null is outside the directory, and listed last
 
 
-def _get_unique_fields_of_version(entry: Element) -> tuple[str | None, ...]:
+def _get_identifying_fields(entry: Element) -> tuple[str | None, ...]:
     """Return the fields that identify an object version in a listing: key, version ID, ETag and modification time."""
     return tuple(entry.findtext(f"{{*}}{member}") for member in ("Key", "VersionId", "ETag", "LastModified"))

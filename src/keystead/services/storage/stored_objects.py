@@ -174,13 +174,15 @@ class ObjectReader:
             raise FormatError("the stored size is not valid for an encrypted object")
         state, revision = await self._amendments.read(name, text)
         if state is None:
-            state = await self._read_original_metadata(name, response)
+            state = await self._read_metadata_from_object_tags(name, response)
         data_keys = state.data_keys or (original_key,)
         if original_key.key_arn == data_keys[0].key_arn and original_key not in data_keys:
             data_keys = (*data_keys, original_key)
         return StoredObject(name, response, original, data_keys, size, stored_size, state, revision)
 
-    async def _read_original_metadata(self, name: ObjectName, response: aiohttp.ClientResponse) -> ObjectMetadataUpdate:
+    async def _read_metadata_from_object_tags(
+        self, name: ObjectName, response: aiohttp.ClientResponse
+    ) -> ObjectMetadataUpdate:
         """Return the tags and data key of an object that has no metadata update record.
 
         These are its original tags, and the re-encrypted data key that version 0.2.0 may have stored in a tag.
@@ -303,7 +305,7 @@ class ObjectReader:
             return await read_body(response)
 
 
-class RequestAwareObjectReader(ObjectReader):
+class AuthorizingObjectReader(ObjectReader):
     """Finds objects on behalf of clients, and builds the encryption headers of new ones. Owned by one event loop."""
 
     def __init__(
@@ -322,7 +324,7 @@ class RequestAwareObjectReader(ObjectReader):
         seal = streams.authenticate_metadata_headers(described, key.view, self._randomness)
         return EnvelopeMetadata(data_key, seal, list_metadata_names_with_empty_value(described))
 
-    async def find_for_request(
+    async def find_object_for_client(
         self, received: ReceivedRequest, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD"
     ) -> StoredObject:
         """Return an object as ``find`` does, but hide from an unauthorized caller whether it exists."""
@@ -351,7 +353,7 @@ class RequestAwareObjectReader(ObjectReader):
         if any(conditions.get(name, value) != value for name, value in extra.items()):
             raise ServiceError("PreconditionFailed", _PRECONDITION_FAILED_MESSAGE)
         try:
-            stored_object = await self.find_for_request(received, source, {**conditions, **extra})
+            stored_object = await self.find_object_for_client(received, source, {**conditions, **extra})
         except StoreError as error:
             if error.status == HTTPStatus.NOT_MODIFIED:  # only GetObject and HeadObject may return 304
                 raise ServiceError("PreconditionFailed", _PRECONDITION_FAILED_MESSAGE) from None

@@ -118,10 +118,10 @@ def authenticate_metadata_headers(headers: Mapping[str, str], key: Buffer, rando
     )
 
 
-def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
+def verify_metadata_headers(headers: Mapping[str, str], nonce_and_tag: bytes, key: Buffer) -> None:
     """Raise SealError unless an object's content headers and user metadata match their authentication tag.
 
     ``nonce_and_tag`` is the result of ``authenticate_metadata_headers``.
     """
-    nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
+    nonce, content = nonce_and_tag[:NONCE_BYTES], nonce_and_tag[NONCE_BYTES:]
     unseal(key, DomainSeparationLabel.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))

@@ -17,7 +17,7 @@ async def check_rules_against_versioning_state(store: ObjectStore, bucket: str, 
         _reject_rules_that_expire_objects(rules)
 
 
-async def check_versioning_suspension(store: ObjectStore, bucket: str) -> None:
+async def check_versioning_can_be_suspended(store: ObjectStore, bucket: str) -> None:
     """Raise ServiceError NotImplemented if suspending versioning would break the bucket's lifecycle rules.
 
     Ceph cannot expire objects while versioning is suspended.

@@ -18,8 +18,8 @@ from keystead.errors import ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX
 from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name
 from keystead.services.storage.orphans import find_orphaned_metadata_updates
-from keystead.services.storage.stored_listings import list_pages
-from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_upload_digests
+from keystead.services.storage.stored_listings import iter_object_listing_pages
+from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_hashed_upload_ids
 
 FIRST_SWEEP_DELAY_SECONDS: Final = 3_600
 SWEEP_INTERVAL_SECONDS: Final = 86_400
@@ -42,7 +42,7 @@ class LeftoverMetadataCleaner:
         """Once a day, delete the leftover metadata of objects and uploads that no longer exist, until cancelled."""
         await asyncio.sleep(FIRST_SWEEP_DELAY_SECONDS)
         while True:
-            for sweep in (self.sweep_metadata_updates, self.sweep_uploads):
+            for sweep in (self.delete_orphaned_metadata_updates, self.sweep_uploads):
                 try:
                     await sweep()
                 except ServiceError as error:
@@ -50,7 +50,7 @@ class LeftoverMetadataCleaner:
                         report(str(error))
             await asyncio.sleep(SWEEP_INTERVAL_SECONDS)
 
-    async def sweep_metadata_updates(self) -> None:
+    async def delete_orphaned_metadata_updates(self) -> None:
         """Delete the metadata update records whose objects certainly no longer exist; raises ServiceError."""
         by_bucket: defaultdict[str, list[str]] = defaultdict(list)
         for key in await self._list_old_records(METADATA_UPDATES_PREFIX):
@@ -92,12 +92,12 @@ class LeftoverMetadataCleaner:
 
     async def _list_unfinished_uploads(self) -> set[str]:
         digests: set[str] = set()
-        async for page in list_pages(
+        async for page in iter_object_listing_pages(
             self._store, SYSTEM_BUCKET, f"list-type=2&prefix={quote_name(BUCKET_RECORDS_PREFIX)}"
         ):
             for entry in page.iterfind("{*}Contents"):
                 try:
-                    digests |= await list_upload_digests(
+                    digests |= await list_hashed_upload_ids(
                         self._store, entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
                     )
                 except StoreError as error:
@@ -115,7 +115,7 @@ class LeftoverMetadataCleaner:
             f"&start-after={quote_name(start_after)}" if start_after else ""
         )
         keys: list[str] = []
-        async for page in list_pages(self._store, SYSTEM_BUCKET, query):
+        async for page in iter_object_listing_pages(self._store, SYSTEM_BUCKET, query):
             keys += [
                 entry.findtext("{*}Key", "")
                 for entry in page.iterfind("{*}Contents")

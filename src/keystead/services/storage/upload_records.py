@@ -7,7 +7,11 @@ from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.primitives.digest import sha256
 from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error, quote_name
 from keystead.services.storage.part_records import gather_in_batches
-from keystead.services.storage.stored_listings import LIST_MULTIPART_UPLOADS_API, ObjectStoreListing, list_pages
+from keystead.services.storage.stored_listings import (
+    LIST_MULTIPART_UPLOADS_API,
+    ObjectStoreListing,
+    iter_object_listing_pages,
+)
 
 UPLOADS_PREFIX: Final = "uploads/"
 """The prefix of upload records in the service's own bucket.
@@ -25,7 +29,7 @@ def hash_upload_path_and_id(stored_path: str, upload_id: str) -> str:
     return sha256(f"{stored_path}?{upload_id}".encode()).hex()
 
 
-async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
+async def list_hashed_upload_ids(store: ObjectStore, bucket: str) -> set[str]:
     """Return one hash for each unfinished multipart upload in a bucket; raises ServiceError.
 
     Each hash covers the object's path and the upload ID.
@@ -35,7 +39,7 @@ async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
         hash_upload_path_and_id(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))
         async for name, entry in listing.list_uploads("")
     }
-    if listing.name_resolver.is_running_out_of_lookups:  # some names with control characters may not have been resolved
+    if listing.name_resolver.is_near_request_limit:  # some names with control characters may not have been resolved
         raise build_store_unavailable_error()
     return digests
 
@@ -44,7 +48,9 @@ async def delete_upload_records(store: ObjectStore, digest: str) -> None:
     """Delete all records of one upload; raises ServiceError."""
     deletions = [
         partial(store.read, "DELETE", f"{SYSTEM_BUCKET}/{entry.text}")
-        async for page in list_pages(store, SYSTEM_BUCKET, f"list-type=2&prefix={quote_name(UPLOADS_PREFIX + digest)}")
+        async for page in iter_object_listing_pages(
+            store, SYSTEM_BUCKET, f"list-type=2&prefix={quote_name(UPLOADS_PREFIX + digest)}"
+        )
         for entry in page.iterfind("{*}Contents/{*}Key")
     ]
     await gather_in_batches(deletions)

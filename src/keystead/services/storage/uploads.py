@@ -43,7 +43,7 @@ from keystead.services.storage.responses import (
     extract_object_headers,
     to_xml_timestamp,
 )
-from keystead.services.storage.stored_objects import RequestAwareObjectReader, build_object_path, retry_on_conflict
+from keystead.services.storage.stored_objects import AuthorizingObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload_path_and_id
 from keystead.services.storage.writes import (
@@ -52,7 +52,7 @@ from keystead.services.storage.writes import (
     check_upload_completion_conditions,
     needs_exclusive_commit,
     require_successful_write,
-    track_write,
+    track_overlapping_writes,
 )
 
 _MAX_CACHED_UPLOADS: Final = 1_024
@@ -80,7 +80,7 @@ class MultipartUploadHandler:
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: RequestAwareObjectReader,
+        reader: AuthorizingObjectReader,
         transfers: TransferLimiter,
         randomness: Randomness,
     ) -> None:
@@ -105,7 +105,7 @@ class MultipartUploadHandler:
         response, response_body = await self._store.read("POST", build_object_path(target), "uploads", headers)
         require_success(response, response_body)
         upload = parse_document(response_body).findtext("{*}UploadId") or ""
-        await self._store.put(_build_path_for_upload_data_key(target, upload), envelope.encode().encode())
+        await self._store.put(_build_data_key_path(target, upload), envelope.encode().encode())
         result = encode_document(
             "InitiateMultipartUploadResult", {"Bucket": target.bucket, "Key": target.key, "UploadId": upload}
         )
@@ -113,7 +113,7 @@ class MultipartUploadHandler:
 
     async def put_part(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Store a part from the request's body."""
-        body = RequestBody(http, received.parsed.headers, partial(self._key_provider.verify_chunks, received))
+        body = RequestBody(http, received.parsed.headers, partial(self._key_provider.verify_chunk_signatures, received))
         number = _require_part_number(received)
         if body.size > MAX_UPLOAD_BYTES:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
@@ -257,7 +257,7 @@ class MultipartUploadHandler:
         stored_parts = [*(listed[:-1] if short_part else listed), last]
         complete = _format_part_list(stored_parts)
         conditions = select_headers(received.parsed.headers, ("if-match", "if-none-match"))
-        async with track_write(self._store, [target], is_conditional_upload=bool(conditions)) as write:
+        async with track_overlapping_writes(self._store, [target], is_conditional_upload=bool(conditions)) as write:
             if needs_exclusive_commit(self._store, is_conditional=bool(conditions)):
                 await begin_exclusive_commit(self._store, target, write)
             response, response_body = await self._store.read(
@@ -273,7 +273,7 @@ class MultipartUploadHandler:
         """Delete an upload with its parts; raises ServiceError NoSuchUpload if there is none."""
         await self._key_provider.authorize_request(received)
         upload = _require_upload_id(received)
-        state, _ = await self._store.get(_build_path_for_upload_data_key(received.parsed.target, upload))
+        state, _ = await self._store.get(_build_data_key_path(received.parsed.target, upload))
         query = f"uploadId={quote_name(upload)}"
         response, response_body = await self._store.read("DELETE", build_object_path(received.parsed.target), query)
         # A lifecycle rule, or an earlier attempt, may have ended the upload in the object store and left our records.
@@ -319,7 +319,7 @@ class MultipartUploadHandler:
 
     async def _read_envelope(self, target: ObjectName, upload: str) -> EnvelopeMetadata:
         """Return the encryption header that an upload was created with; raises ServiceError NoSuchUpload."""
-        name = _build_path_for_upload_data_key(target, upload)
+        name = _build_data_key_path(target, upload)
         found = self._envelope_cache.get(name)
         if found is not None:
             return found
@@ -345,11 +345,11 @@ class MultipartUploadHandler:
 
     async def _delete_records(self, target: ObjectName, upload: str) -> None:
         """Delete the service's records of an upload."""
-        self._envelope_cache.pop(_build_path_for_upload_data_key(target, upload), None)
+        self._envelope_cache.pop(_build_data_key_path(target, upload), None)
         await delete_upload_records(self._store, hash_upload_path_and_id(build_object_path(target), upload))
 
 
-def _build_path_for_upload_data_key(target: ObjectName, upload: str) -> str:
+def _build_data_key_path(target: ObjectName, upload: str) -> str:
     """Return the path of the record that holds an upload's encrypted data key."""
     return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload_path_and_id(build_object_path(target), upload)}"
 
@@ -374,7 +374,7 @@ def _build_part_record_path(target: ObjectName, upload: str, part: ListedPart, s
     ``_CHECKSUMS_SUFFIX``, the record holds the part's checksums.
     """
     etag_hash = sha256(part.etag.encode()).hex()[:32]
-    return f"{_build_path_for_upload_data_key(target, upload)}-{part.number}-{etag_hash}{suffix}"
+    return f"{_build_data_key_path(target, upload)}-{part.number}-{etag_hash}{suffix}"
 
 
 def _require_upload_id(received: ReceivedRequest) -> str:

@@ -38,7 +38,9 @@ async def write_object(
             f"The object store ({store.product.value}) evaluates conditions on this object incorrectly "
             "while versioning is suspended. Enable versioning.",
         )
-    async with track_write(store, [name], is_conditional_upload=_has_conditional_write_header(headers)) as write:
+    async with track_overlapping_writes(
+        store, [name], is_conditional_upload=_has_conditional_write_header(headers)
+    ) as write:
         if needs_exclusive_commit(store, is_conditional=write.is_conditional_upload):
             content = _hold_last_chunk_until_commit(store, name, write, content)
         response, body = await store.read("PUT", build_object_path(name), "", headers, content)
@@ -46,7 +48,7 @@ async def write_object(
     return response
 
 
-def track_write(
+def track_overlapping_writes(
     store: ObjectStore, names: Iterable[ObjectName], *, is_conditional_upload: bool = False
 ) -> AbstractAsyncContextManager[InFlightWrite]:
     """Return a context manager that registers a write or deletion of these objects, so that overlaps are detected."""

@@ -44,14 +44,14 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.transport.replies import PendingReply
 
 MAX_BATCH_REQUESTS: Final = 64
-MIN_REQUESTS_FOR_SECOND_BATCH: Final = 16
+MIN_REQUESTS_TO_SEND_IMMEDIATELY: Final = 16
 """This many waiting requests are sent immediately, even while another batch is in flight."""
 BATCH_FLUSH_THRESHOLD_REQUESTS: Final = 8
 """Once this many requests are waiting, the batch is sent without waiting for more to arrive."""
 REQUEST_TIMEOUT_SECONDS: Final = 2.0
-_TICK_INTERVAL_SECONDS: Final = 0.25
+_TIMEOUT_CHECK_INTERVAL_SECONDS: Final = 0.25
 """Interval of the timer (the *tick*) that checks for overdue requests."""
-_TIMER_TICKS_UNTIL_REQUEST_TIMEOUT: Final = round(REQUEST_TIMEOUT_SECONDS / _TICK_INTERVAL_SECONDS) + 1
+_TIMER_TICKS_UNTIL_REQUEST_TIMEOUT: Final = round(REQUEST_TIMEOUT_SECONDS / _TIMEOUT_CHECK_INTERVAL_SECONDS) + 1
 """The request timeout in timer ticks, plus one, because the first tick may come immediately after the request."""
 _FAILOVER_TIMEOUT_SECONDS: Final = 0.5
 """A batch that is unanswered for this long is resent to another service at the next tick."""
@@ -157,7 +157,7 @@ class AuthenticationClient:
         if not self._waiting:
             self._waiting_since = asyncio.get_running_loop().time()
         self._waiting.append(_PendingRequest(request, verdict, self._ticks + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT))
-        if len(self._waiting) % MIN_REQUESTS_FOR_SECOND_BATCH:
+        if len(self._waiting) % MIN_REQUESTS_TO_SEND_IMMEDIATELY:
             self._flush_soon()
         else:
             self._flush()
@@ -324,7 +324,7 @@ class AuthenticationClient:
 
     def _can_send(self) -> bool:
         return not self._in_flight or (
-            len(self._in_flight) == 1 and len(self._waiting) >= MIN_REQUESTS_FOR_SECOND_BATCH
+            len(self._in_flight) == 1 and len(self._waiting) >= MIN_REQUESTS_TO_SEND_IMMEDIATELY
         )
 
     def _probe(self, service: "_ServiceConnection") -> None:
@@ -338,7 +338,7 @@ class AuthenticationClient:
     def _enforce_timeouts(self) -> None:
         """Disconnect from unresponsive services, and fail overdue requests."""
         self._ticks += 1
-        self._ticker = asyncio.get_running_loop().call_later(_TICK_INTERVAL_SECONDS, self._enforce_timeouts)
+        self._ticker = asyncio.get_running_loop().call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts)
         for service in list(self._ready.values()):
             if service.in_flight and self._is_unresponsive(service):
                 service.close()

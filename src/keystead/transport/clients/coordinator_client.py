@@ -20,7 +20,7 @@ async def install_domain_token(
     request: coordination.InstallDomainTokenRequest,
     *,
     timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS,
-) -> coordination.InstalledVersion:
+) -> coordination.InstalledDomainVersion:
     """Have the coordinator install a domain token, and return when every member module has it or a later one.
 
     Cancelling this call does not stop the installation. ``timeout_seconds`` applies separately to connecting and to
@@ -32,11 +32,11 @@ async def install_domain_token(
         await connection.connect_with_retry(network, address, timeout_seconds)
         accepted = await connection.request(request, coordination.AcceptedResponse, timeout_seconds)
         return await connection.request(
-            coordination.WaitForDomainVersionRequest(accepted.version), coordination.InstalledVersion, None
+            coordination.WaitForDomainVersionRequest(accepted.version), coordination.InstalledDomainVersion, None
         )
 
 
-async def abandon_installation(network: Network, address: str, approved: bytes) -> int:
+async def abandon_pending_domain_token(network: Network, address: str, approved: bytes) -> int:
     """Cancel the installation of a pending domain token, and return that token's version.
 
     Raises the coordinator's Refusal, or PeerUnavailable.
@@ -92,7 +92,7 @@ async def fetch_rotation_status(network: Network, address: str) -> coordination.
 
 
 async def send_rotation_command(
-    network: Network, address: str, command: coordination.RotationCommandRequest
+    network: Network, address: str, command: coordination.SignedRotationCommand
 ) -> coordination.RotationStatus:
     """Send a rotation command and return the resulting status; raises the coordinator's Refusal, or PeerUnavailable.
 
@@ -102,7 +102,7 @@ async def send_rotation_command(
 
 
 async def _send_rotation_request(
-    network: Network, address: str, request: coordination.RotationCommandRequest | coordination.RotationStatusRequest
+    network: Network, address: str, request: coordination.SignedRotationCommand | coordination.RotationStatusRequest
 ) -> coordination.RotationStatus:
     async with _Connection() as connection:
         await connection.connect_with_retry(network, address)

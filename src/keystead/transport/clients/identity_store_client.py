@@ -21,7 +21,7 @@ from keystead.transport.clients.authentication_connection import (
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 
-class NewerIdentityStore(NamedTuple):
+class FetchedIdentityStore(NamedTuple):
     """An identity store that is newer than this host's, or at least differs from it."""
 
     sealed: bytes
@@ -52,7 +52,7 @@ class IdentityStoreClient:
 
     async def fetch_identity_store_if_newer(
         self, generation: int, known_key_id: bytes, fingerprint: bytes | None = None
-    ) -> NewerIdentityStore | None:
+    ) -> FetchedIdentityStore | None:
         """Return the other host's identity store if it is newer than ``generation`` or has a different fingerprint.
 
         ``known_key_id`` is the ID of the key that encrypts this host's identity store. Raises PeerUnavailable if the
@@ -82,7 +82,7 @@ class IdentityStoreClient:
         self._connection = None
 
     async def _connect(self) -> AuthenticationConnection:
-        self._connection = AuthenticationConnection(authentication.decode_message_to_peer_service)
+        self._connection = AuthenticationConnection(authentication.decode_message_from_other_host)
         self._challenge = await self._connection.connect(self._network, self._address)
         return self._connection
 
@@ -116,9 +116,9 @@ class IdentityStoreClient:
         )
         return response
 
-    def _decrypt_store_key(self, response: authentication.IdentityStoreResponse) -> NewerIdentityStore:
+    def _decrypt_store_key(self, response: authentication.IdentityStoreResponse) -> FetchedIdentityStore:
         if not response.key:
-            return NewerIdentityStore(response.sealed_store, None)
+            return FetchedIdentityStore(response.sealed_store, None)
         key = self._recipient.open(DomainSeparationLabel.REGISTER_KEY.value, response.key)
         self._recipient = RecipientKey.generate(self._randomness)  # so a recorded response cannot be decrypted later
-        return NewerIdentityStore(response.sealed_store, key)
+        return FetchedIdentityStore(response.sealed_store, key)

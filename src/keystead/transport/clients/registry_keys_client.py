@@ -18,7 +18,7 @@ from keystead.transport.clients.authentication_connection import (
 )
 
 
-class RegistryEncryptionKeyFetcher:
+class KeyFetcherForKeyStoreRegistry:
     """Queries this host's authentication service, on a new connection each time."""
 
     def __init__(
@@ -49,7 +49,7 @@ class RegistryEncryptionKeyFetcher:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 challenge = await connection.connect(self._network, self._address)
                 request = self._build_request(challenge, recipient.public_key)
-                response = await connection.send_request(request, authentication.KeyStoreRegistryKeysResponse)
+                response = await connection.send_request(request, authentication.RegistryEncryptionKeysResponse)
         except TimeoutError:
             raise PeerUnavailable("the authentication service does not answer") from None
         finally:
@@ -63,6 +63,6 @@ class RegistryEncryptionKeyFetcher:
         with recipient.open(DomainSeparationLabel.KEY_STORE_KEYS.value, response.sealed) as opened:
             return SEALING_KEYS_CODEC.decode(opened.view)
 
-    def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.KeyStoreRegistryKeysRequest:
+    def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.RegistryEncryptionKeysRequest:
         signature = self._key.sign_ed25519(DomainSeparationLabel.KEY_STORE_KEYS_REQUEST, challenge + recipient)
-        return authentication.KeyStoreRegistryKeysRequest(self._key.public_key.ed25519, recipient, signature)
+        return authentication.RegistryEncryptionKeysRequest(self._key.public_key.ed25519, recipient, signature)

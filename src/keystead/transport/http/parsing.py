@@ -28,7 +28,7 @@ _REQUEST_HEAD_OVERHEAD_BYTES: Final = 64
 """Allowance for the method, version and final line endings, which do not count toward the header size limit."""
 _LINE_ENDS: Final = b"\r\n"
 _WHITESPACE: Final = b" \t"
-_EMPTY_LINES: Final = re.compile(rb"[\r\n]*")
+_EMPTY_LINES_PATTERN: Final = re.compile(rb"[\r\n]*")
 _DOUBLE_CRLF: Final = b"\r\n\r\n"
 """Ends the headers of every request, and every chunked body."""
 _HTTP_VERSIONS: Final = frozenset({"1.0", "1.1"})
@@ -201,9 +201,9 @@ class RequestReader:
         if self.is_in_request:
             self._is_at_line_end = data[-1] in _LINE_ENDS
             if self._started_count > 1:
-                self._received_bytes = self._count_incomplete_bytes(data)
+                self._received_bytes = self._count_bytes_of_incomplete_request(data)
 
-    def _count_incomplete_bytes(self, data: bytes) -> int:
+    def _count_bytes_of_incomplete_request(self, data: bytes) -> int:
         """Return how many bytes at the end of a chunk belong to an incomplete request."""
         reader = RequestReader(self._limits, RequestMemoryCounter(), self._source, secure=self._secure)
         reader._parse_with_limits(data)
@@ -216,7 +216,7 @@ class RequestReader:
         start, size = 0, len(data)
         while start < size and not self.has_last_request:
             if not self.is_in_request and data[start] in _LINE_ENDS:
-                start = cast(re.Match[bytes], _EMPTY_LINES.match(data, start)).end()
+                start = cast(re.Match[bytes], _EMPTY_LINES_PATTERN.match(data, start)).end()
                 continue
             end = self._find_section_end(data, start)
             self._received_bytes += end - start

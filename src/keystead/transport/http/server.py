@@ -24,7 +24,7 @@ from keystead.transport.shared_memory.load_balancer import LoadBalancer
 
 _CONTINUE_RESPONSE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
-_EVICT_ONE_IN_N_CONNECTIONS: Final = 64
+_OPEN_CONNECTIONS_PER_EVICTION: Final = 64
 """When file descriptors run short, one in this many connections is closed.
 
 Several are closed at once because finding the idlest requires a scan of all connections.
@@ -74,7 +74,7 @@ class SharedServerState:
 
         About one in 64 connections is closed, starting with those that are closest to their idle timeout.
         """
-        number = 1 + len(self.connections) // _EVICT_ONE_IN_N_CONNECTIONS
+        number = 1 + len(self.connections) // _OPEN_CONNECTIONS_PER_EVICTION
         first = nsmallest(number, self.connections, key=lambda connection: connection.idle_until)
         idle = [connection for connection in first if connection.idle_until < inf]
         for connection in idle:
@@ -136,7 +136,7 @@ class Connection(asyncio.Protocol, Responder):
         self._shared.connections.add(self)
         now = self._loop.time()
         self._deadline = now + self._limits.first_byte_timeout_seconds
-        self._timer = self._loop.call_at(self._compute_next_check_time(now), self._check_deadline)
+        self._timer = self._loop.call_at(self._compute_time_of_next_timeout_check(now), self._check_deadline)
         if len(self._shared.connections) - self._shared.rejected_count > self._limits.max_connections:
             self._reject(parsing.Rejection.TOO_BUSY)
 
@@ -296,7 +296,7 @@ class Connection(asyncio.Protocol, Responder):
         if self._is_rejected or self._transport.is_closing():
             self._transport.abort()
             return
-        self._set_timer(self._compute_next_check_time(now))
+        self._set_timer(self._compute_time_of_next_timeout_check(now))
         if self._deadline is None or self._deadline > now:
             return
         if self._reader.is_in_request and not self._is_write_blocked:
@@ -305,7 +305,7 @@ class Connection(asyncio.Protocol, Responder):
             self._transport.close()
             self._set_timer(now + self._limits.linger_seconds)
 
-    def _compute_next_check_time(self, now: float) -> float:
+    def _compute_time_of_next_timeout_check(self, now: float) -> float:
         """Return when to check for a timeout next: at the deadline, but at most one shortest timeout from now.
 
         That way the timer also fires in time for any deadline that is set in the meantime.

@@ -75,7 +75,7 @@ class ConnectedModules(ModuleClientListener):
             module.renew_connection()
 
 
-class ModuleSessionWithoutRequests(ConnectedModules):
+class ControlOnlyModuleSession(ConnectedModules):
     """A session with the modules for a service that sends them no KMS requests, such as the authentication service."""
 
     def on_connected(self) -> None:

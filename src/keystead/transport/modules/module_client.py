@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
 from keystead.core.backoff import Backoff
-from keystead.core.format_level import CLIENT_NONCE_RANDOM_PART_BYTES, build_nonce_advertising_formats
+from keystead.core.format_level import RANDOM_BYTES_IN_CONNECTION_NONCE, build_nonce_with_format_level
 from keystead.core.ports import Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import Greeting, Request, Response
@@ -185,7 +185,7 @@ class ModuleClient:
         try:
             await connection.attach(
                 session,
-                build_nonce_advertising_formats(self._randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES)),
+                build_nonce_with_format_level(self._randomness.generate_bytes(RANDOM_BYTES_IN_CONNECTION_NONCE)),
             )
         except NotAMember:
             raise  # another session would not help

@@ -98,7 +98,7 @@ class ModuleConnection(ChannelHandler):
         """
         self.in_flight.append(Frame(batch, now))
         try:
-            frame = self._protocol.seal(content)
+            frame = self._protocol.seal_request(content)
         except Refusal as refusal:
             self.close(refusal)
             return
@@ -148,12 +148,12 @@ class ModuleConnection(ChannelHandler):
 
     def _handle_message(self, message: Buffer) -> None:
         event = self._protocol.receive(message)
-        if isinstance(event, operator_connection.GreetingEvent):
+        if isinstance(event, operator_connection.ModuleGreetingReceived):
             if not self.greeting.done():  # it is cancelled if the caller stopped waiting
                 self.greeting.set_result(event.greeting)
-        elif isinstance(event, operator_connection.ReplyEvent):
+        elif isinstance(event, operator_connection.ControlReplyReceived):
             self._resolve_call(event.response)
-        elif isinstance(event, operator_connection.FrameRejectionEvent):
+        elif isinstance(event, operator_connection.RequestRejectedByModule):
             raise event.refusal.to_exception()
         elif not self.in_flight:
             raise FormatError("received a response, but no frame is in flight")

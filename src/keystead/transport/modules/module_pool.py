@@ -88,7 +88,7 @@ def decode_batch_outcomes(batch: Sequence[PendingWorkItem], content: Buffer) -> 
 WORK_ITEM_TIMEOUT_SECONDS: Final = 2.0
 FRAME_TIMEOUT_SECONDS: Final = 1.0
 """A frame that is unanswered for this long is resent to another module."""
-MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH: Final = 16
+MIN_REQUESTS_TO_SEND_IMMEDIATELY: Final = 16
 """This many waiting items are sent immediately, even as a second frame in flight to the same module."""
 MIN_QUEUED_REQUESTS_FOR_SECOND_MODULE: Final = 32
 """This many waiting items go to a second module while the first is busy.
@@ -100,8 +100,8 @@ MAX_BATCHING_DELAY_SECONDS: Final = 0.005
 SLOW_RESPONSE_THRESHOLD_SECONDS: Final = 0.1
 """After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
 REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
-MIN_SECONDS_TO_AVOID_SLOW_MODULE: Final = 2.0
-MAX_SECONDS_TO_AVOID_SLOW_MODULE: Final = 64.0
+MIN_SLOW_MODULE_BACKOFF_SECONDS: Final = 2.0
+MAX_SLOW_MODULE_BACKOFF_SECONDS: Final = 64.0
 """A slow module is chosen last for a penalty period. The period doubles if the module is slow again soon after."""
 MAX_WORK_ITEM_ATTEMPTS: Final = 3
 """Limited so that an item that crashes modules cannot crash all of them."""
@@ -263,7 +263,7 @@ class ModulePool(ConnectedModules):
                 item, digest or sha256(item.body), voucher, outcome, self._sweeps + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT
             )
         )
-        if not len(self._waiting) % MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH:
+        if not len(self._waiting) % MIN_REQUESTS_TO_SEND_IMMEDIATELY:
             self._flush()
         elif not self._is_flush_scheduled and not self._busy:
             self._is_flush_scheduled = True
@@ -352,8 +352,8 @@ class ModulePool(ConnectedModules):
             if may_use_idle and (connection := _find_idle_connection(tier)) is not None:
                 return connection
             if (
-                waiting >= MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH
-                and (connection := _find_connection_for_second_batch(tier)) is not None
+                waiting >= MIN_REQUESTS_TO_SEND_IMMEDIATELY
+                and (connection := _find_connection_with_spare_capacity(tier)) is not None
             ):
                 return connection
         return None
@@ -387,9 +387,9 @@ class ModulePool(ConnectedModules):
             if module.connection is connection and (previous is None or previous.is_over):
                 is_repeated = previous is not None and now < previous.end + previous.seconds
                 seconds = (
-                    min(2 * previous.seconds, MAX_SECONDS_TO_AVOID_SLOW_MODULE)
+                    min(2 * previous.seconds, MAX_SLOW_MODULE_BACKOFF_SECONDS)
                     if previous and is_repeated
-                    else MIN_SECONDS_TO_AVOID_SLOW_MODULE
+                    else MIN_SLOW_MODULE_BACKOFF_SECONDS
                 )
                 self._penalties[module] = penalty = _SlowModulePenalty(seconds, now + seconds)
                 loop.call_at(penalty.end, self._restore_module_priority, penalty)
@@ -517,19 +517,19 @@ def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection |
     for module in modules:
         connection = module.connection
         if connection is not None and (
-            connection.is_idle or (connection.accepts_frames and _is_waiting_only_for_quick_probes(connection))
+            connection.is_idle or (connection.accepts_frames and _has_only_recent_probes_in_flight(connection))
         ):
             return connection
     return None
 
 
-def _is_waiting_only_for_quick_probes(connection: ModuleConnection) -> bool:
+def _has_only_recent_probes_in_flight(connection: ModuleConnection) -> bool:
     now = asyncio.get_running_loop().time()
     in_flight = connection.in_flight
     return now - in_flight[0].sent_at < SLOW_RESPONSE_THRESHOLD_SECONDS and not any(frame.batch for frame in in_flight)
 
 
-def _find_connection_for_second_batch(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
+def _find_connection_with_spare_capacity(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
     """Return a connection that can take a second batch of requests before its first is answered; None if none can.
 
     The first batch must have been sent less than MAX_BATCHING_DELAY_SECONDS ago.

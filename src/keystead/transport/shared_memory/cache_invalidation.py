@@ -6,7 +6,7 @@ from typing import Final
 
 from keystead.core.ports import Randomness
 
-_VERSION_STAMP_COUNT: Final = 16_384
+_INVALIDATION_TABLE_SLOTS: Final = 16_384
 _VERSION_STAMP_BYTES: Final = 8
 
 
@@ -21,14 +21,14 @@ class CacheVersionTable:
     def __init__(self, randomness: Randomness) -> None:
         """Start with all stamps at zero."""
         self._randomness = randomness
-        self._stamps: memoryview[int] = memoryview(mmap(-1, _VERSION_STAMP_COUNT * _VERSION_STAMP_BYTES)).cast("Q")
+        self._stamps: memoryview[int] = memoryview(mmap(-1, _INVALIDATION_TABLE_SLOTS * _VERSION_STAMP_BYTES)).cast("Q")
 
     def get_cache_version(self, key_or_alias: Hashable) -> int:
         """Return the version stamp of a key or alias. A cached copy is valid only while the stamp is unchanged."""
-        return self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT]
+        return self._stamps[hash(key_or_alias) % _INVALIDATION_TABLE_SLOTS]
 
     def invalidate(self, key_or_alias: Hashable) -> None:
         """Give a key or alias a new version, which invalidates the copies that this host's front ends have cached."""
-        self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT] = int.from_bytes(
+        self._stamps[hash(key_or_alias) % _INVALIDATION_TABLE_SLOTS] = int.from_bytes(
             self._randomness.generate_bytes(_VERSION_STAMP_BYTES), "big"
         )

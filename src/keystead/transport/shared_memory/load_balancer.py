@@ -14,7 +14,7 @@ _MEASUREMENTS_PER_HEALTH_CHECK: Final = 4
 """Health checks are less frequent than measurements because they cost other processes time."""
 MAX_REPORT_AGE_SECONDS: Final = 2.0
 """A process that has not reported for this long is ignored."""
-_FIELDS_PER_PROCESS: Final = 4
+_LOAD_VALUES_PER_PROCESS: Final = 4
 """Connection count, CPU demand, whether the process can serve, and the time of its last report."""
 _BYTES_PER_SHARED_FLOAT: Final = 8
 """The CPU writes a field of this size atomically, so no lock is needed."""
@@ -27,7 +27,7 @@ class ProcessLoadTable:
         """Allocate shared memory for ``count`` processes."""
         self.count = count
         self.fields: memoryview[float] = memoryview(
-            mmap(-1, _FIELDS_PER_PROCESS * _BYTES_PER_SHARED_FLOAT * count)
+            mmap(-1, _LOAD_VALUES_PER_PROCESS * _BYTES_PER_SHARED_FLOAT * count)
         ).cast("d")
 
 
@@ -46,8 +46,8 @@ class LoadBalancer:
         self._surplus = 0
         """Number of connections to close after their next response."""
         self._fields = loads.fields
-        self._own_offset = (number - 1) * _FIELDS_PER_PROCESS
-        self._other_offsets = [index * _FIELDS_PER_PROCESS for index in range(loads.count) if index != number - 1]
+        self._own_offset = (number - 1) * _LOAD_VALUES_PER_PROCESS
+        self._other_offsets = [index * _LOAD_VALUES_PER_PROCESS for index in range(loads.count) if index != number - 1]
         self._clock = clock
         self._read_cpu_demand = read_cpu_demand
         self._demand = 0.0
@@ -93,6 +93,6 @@ class LoadBalancer:
         """Yield the loads of the other processes that have reported recently."""
         oldest = self._clock.monotonic() - MAX_REPORT_AGE_SECONDS
         for start in self._other_offsets:
-            connections, demand, can_serve, reported = self._fields[start : start + _FIELDS_PER_PROCESS]
+            connections, demand, can_serve, reported = self._fields[start : start + _LOAD_VALUES_PER_PROCESS]
             if reported > oldest:
                 yield ProcessLoad(int(connections), demand, bool(can_serve))

@@ -54,7 +54,7 @@ class DomainPeers(LocalServicesClient):
         """Raise FormatError."""
         raise FormatError(address)
 
-    def find_damaged_parts_of_key(self, key: str) -> DamagedKey:
+    def find_damage_in_key_record(self, key: str) -> DamagedKey:
         """Return a damaged key, given by the last digits of its id."""
         return DamagedKey(f"arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-{key:0>12}", (1,))
 

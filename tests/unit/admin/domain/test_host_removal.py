@@ -17,9 +17,9 @@ from keystead.core.domain.change_request import (
     RecoverDomain,
 )
 from keystead.core.domain.hosts import build_host_history
-from keystead.core.domain.quorum import KeyRotationQuorumRule, QuorumRules, RequestKind, iter_operators
+from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind, iter_operators
 from keystead.core.domain.state import MemberRole, Permission
-from keystead.core.domain.succession import apply_request
+from keystead.core.domain.succession import apply_change_request
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.parties import Parties, approve_request, make_domain_member, make_person, make_quorum_rule
 
@@ -49,7 +49,7 @@ class Domain:
         ]
         rules = QuorumRules(
             make_quorum_rule(1, ADA),
-            (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),),
+            (RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),),
         )
         modules = [f"{'host-a-' if is_named else ''}module-{number}" for number in (1, 2)]
         self.genesis = self.state = Parties(people, modules, rules).state
@@ -69,7 +69,7 @@ class Domain:
         return ChangeRequest(self.state.domain, self.state.domain, change, 0, bytes(16))
 
     def change(self, change: DomainChange) -> None:
-        self.state = apply_request(self.state, self.request(change), {})
+        self.state = apply_change_request(self.state, self.request(change), {})
         self.changes.append(change)
 
     def build(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> change_request.RemoveHost:

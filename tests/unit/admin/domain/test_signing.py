@@ -15,7 +15,7 @@ from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import CODEC, SSHSIG_NAMESPACE
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.domain.succession import verify_request
+from keystead.core.domain.succession import verify_change_request
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis_document
@@ -98,7 +98,7 @@ def test_signatures_made_in_different_ways_count_toward_one_quorum(
     for number, pair in enumerate(((by_file, by_agent), (by_agent, by_keygen), (by_file, by_keygen))):
         target = folder / f"{number}.approved"
         assert run_keystead("operator", "gather", request_file, *pair, *copied_domain_options, "-o", target) == 0
-        verify_request(parties.state, parties.hash, files.read_approved_request(target), None)
+        verify_change_request(parties.state, parties.hash, files.read_approved_request(target), None)
 
 
 def test_an_incomplete_quorum_is_reported_with_the_operators_who_can_still_sign(

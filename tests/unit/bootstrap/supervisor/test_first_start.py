@@ -14,9 +14,9 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, list_r
 from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.service_names import (
     COORDINATOR_SERVICE,
-    DEFAULT_MODULES,
+    DEFAULT_MODULE_NAMES,
     format_socket_address,
-    locate_pinned_domain_id_file,
+    locate_domain_id_file_of_module,
 )
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
@@ -46,7 +46,7 @@ class PinnedHandler(ModuleHandler):
 
     def on_channel_message(self, message: Buffer) -> None:
         """Answer a request."""
-        pin = locate_pinned_domain_id_file(self._host.name)
+        pin = locate_domain_id_file_of_module(self._host.name)
         self._host.pinned = DomainId(bytes.fromhex(pin.read_text())) if pin.exists() else None
         super().on_channel_message(message)
 
@@ -59,7 +59,7 @@ class BusyHost:
         assert isinstance(loop, SimLoop)
         self.loop = loop
         self.network = SimNetwork(loop, 1)
-        self.domain = ModuleDomain(len(DEFAULT_MODULES))
+        self.domain = ModuleDomain(len(DEFAULT_MODULE_NAMES))
         self.domain.clock.time = HostClock().now()
         self.held: set[str] = set()
 
@@ -85,7 +85,7 @@ class BusyHost:
     async def _coordinate(self, process: SimProcess) -> None:
         encoded = HostDisk(DOMAIN_DIRECTORY).read(GENESIS_FILE)
         assert encoded is not None
-        ledger = DomainTokenChain(encoded, genesis.verify_genesis(encoded).domain_id)
+        ledger = DomainTokenChain(encoded, genesis.verify_genesis_document(encoded).domain_id)
         documents, clock = DomainTokenFiles(HostDisk(DOMAIN_DIRECTORY, public=True)), self.domain.clock
         coordinator = Coordinator(
             ledger, MemoryTokenRepository(), MemoryKeyRepository(), documents, clock, lambda *_, **__: None
@@ -93,7 +93,7 @@ class BusyHost:
         node, dice = self.network.make_node(process), SeededRandomness(1, "couriers")
         installers = [
             DomainTokenInstaller(coordinator, node, format_socket_address(name), clock, dice, lambda *_, **__: None)
-            for name in DEFAULT_MODULES
+            for name in DEFAULT_MODULE_NAMES
         ]
         for installer in installers:
             process.start(installer.run())
@@ -125,7 +125,7 @@ def test_a_first_start_waits_for_slow_processes(tmp_path: Path, monkeypatch: pyt
         host = BusyHost()
         supervisor = host.network.make_node(SimProcess("supervisor", host.loop))
         founded = await run_first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
-        assert host.held == {*DEFAULT_MODULES, COORDINATOR_SERVICE}
+        assert host.held == {*DEFAULT_MODULE_NAMES, COORDINATOR_SERVICE}
         for module in host.domain.hosts:
             assert module.module.is_in_service
             assert module.module.membership.installed_domain.state.domain.hex() == founded.domain

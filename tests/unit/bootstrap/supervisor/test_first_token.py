@@ -2,7 +2,7 @@
 
 import asyncio
 
-from keystead.bootstrap.supervisor.first_start import install_first_token
+from keystead.bootstrap.supervisor.first_start import install_first_domain_token
 from keystead.core.ports import ChannelHandler
 from keystead.core.protocols import coordination
 from keystead.services.coordinator.standby import ForwardedConnection
@@ -22,7 +22,9 @@ class Leader(ChannelHandler):
         request = coordination.REQUEST_CODEC.decode(message)
         self.requests.append(request)
         response = (
-            coordination.AcceptedResponse(1) if request == REQUEST else coordination.InstalledVersion(1, bytes(32))
+            coordination.AcceptedResponse(1)
+            if request == REQUEST
+            else coordination.InstalledDomainVersion(1, bytes(32))
         )
         self.channel.send(coordination.RESPONSE_CODEC.encode(response))
 
@@ -38,7 +40,7 @@ def test_the_first_token_is_sent_again_if_the_coordinator_was_still_a_standby(tm
         connections = iter([ForwardedConnection(network, lambda: None), Leader(requests)])
         listener = await network.listen(address, lambda: next(connections))
         try:
-            await install_first_token(network, address, REQUEST)
+            await install_first_domain_token(network, address, REQUEST)
         finally:
             await listener.close()
 

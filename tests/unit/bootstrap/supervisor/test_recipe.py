@@ -7,7 +7,7 @@ import msgspec
 from keystead.bootstrap.supervisor import main
 from keystead.bootstrap.supervisor.main import format_ready_banner
 from keystead.host.endpoint import RootCredentials
-from keystead.host.plan import StartupPlan, StoragePlan
+from keystead.host.plan import StartupPlan, StorageStartupSettings
 from keystead.host.seaweedfs_executable import SeaweedFsBuild
 
 PLAN = StartupPlan(
@@ -45,7 +45,8 @@ def test_the_banner_explains_how_to_get_an_access_key_if_none_is_stored() -> Non
 
 def test_the_banner_names_the_storage_service_if_there_is_one() -> None:
     plan = msgspec.structs.replace(
-        PLAN, storage=StoragePlan(port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed"))
+        PLAN,
+        storage=StorageStartupSettings(port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed")),
     )
     assert "  storage      http://127.0.0.1:7680\n" in format_ready_banner(
         plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25

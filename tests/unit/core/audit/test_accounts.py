@@ -8,10 +8,10 @@ from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
     HEAD_OF_EMPTY_HASH_CHAIN,
-    AccountHashChainHead,
     AuditRecord,
+    GroupedRecordBlock,
+    HashChainHead,
     RecordBlock,
-    RecordsByAccountBlock,
     compute_account_digest,
     encode_audited_claims,
 )
@@ -86,7 +86,7 @@ def test_each_account_gets_only_its_own_audit_records() -> None:
     stranger = (encode_audited_claims(replace(ROOT_CLAIMS, account=OTHER, context={"aws:sourceip": "192.0.2.9"})),)
     frame = RecordBlock(first.time, first.standings + stranger, first.keys + second.keys, (*first.uses, use))
     block = AccountHashChainTracker(2, {}).build_block(frame)
-    assert isinstance(block, RecordsByAccountBlock)
+    assert isinstance(block, GroupedRecordBlock)
     mine, theirs = block.accounts
     assert [text in mine for text in (b"192.0.2.1", b"192.0.2.9", b"their", OTHER.encode())] == [True] + [False] * 3
     assert [text in theirs for text in (b"192.0.2.9", b"192.0.2.1", KEY_ARN.encode())] == [True, False, False]
@@ -102,7 +102,7 @@ def test_owners_of_keys_learn_no_names_of_others() -> None:
         block = AccountHashChainTracker(2, {}).build_block(
             make_audit_block(1, keys=(OTHER_ACCOUNT_KEY_ARN,), standing=caller)
         )
-        assert isinstance(block, RecordsByAccountBlock)
+        assert isinstance(block, GroupedRecordBlock)
         mine, theirs = (next(iter_entries(ID, ACCOUNT_RECORDS_CODEC.decode(one))) for one in block.accounts)
         assert mine.standing == decode_caller_claims(encode_audited_claims(caller))
         identity = build_cloudtrail_event(theirs).user_identity
@@ -115,12 +115,12 @@ def test_long_audit_records_are_split() -> None:
     chains, text = AccountHashChainTracker(2, {}), "a" * 8000
     uses = tuple([AuditRecord(bytes(16), 0, (0,), ({"": text},), "") for _ in range(300)])
     block = chains.build_block(RecordBlock(1, make_audit_block(1).standings, (KEY_ARN,), uses))
-    assert isinstance(block, RecordsByAccountBlock)
+    assert isinstance(block, GroupedRecordBlock)
     before = HEAD_OF_EMPTY_HASH_CHAIN
     for encoded in block.accounts:
         piece = ACCOUNT_RECORDS_CODEC.decode(encoded)
         assert (piece.before, len(encoded) <= 2**20) == (before, True)
-        before = AccountHashChainHead(piece.last_sequence_number, compute_account_digest(encoded))
+        before = HashChainHead(piece.last_sequence_number, compute_account_digest(encoded))
     chains.commit_block(0)
     assert chains.get_chain_head(ACCOUNT) == before
     assert before.uses == len(uses)
@@ -146,9 +146,9 @@ def test_an_old_audit_trail_reports_when_per_account_chains_started() -> None:
     for number in (1, 2):
         AuditTrail(log, SIGNING_KEY, make_permitted_level(2)).record(make_audit_block(number, time=number))
     trail = start_audit_trail(log)
-    assert (trail.get_account_chain_head(ACCOUNT), trail.separated_by_account_since) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
+    assert (trail.get_account_chain_head(ACCOUNT), trail.per_account_chains_start_time) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
     trail.record(make_audit_block(3))
-    assert (start_audit_trail(log).separated_by_account_since, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
+    assert (start_audit_trail(log).per_account_chains_start_time, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
 
 
 def test_account_chain_heads_are_unavailable_until_the_upgrade_is_finished() -> None:

@@ -11,8 +11,8 @@ from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     IdentityAuditEvent,
-    build_host_event,
-    build_identity_block,
+    build_audit_block_from_events,
+    build_event_for_local_action,
 )
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
@@ -79,7 +79,7 @@ def test_changes_of_identities_are_events_of_their_service() -> None:
     """What became of them is where CloudTrail has no member for it."""
     concerned = {IDENTITY_STORE_RESOURCE: {"generation": "3"}, ROLE: {"change": "created"}}
     act = IdentityAuditEvent(bytes(16), msgspec.structs.replace(ROOT_CLAIMS, action="iam:CreateRole"), concerned)
-    event = render_audit_event(build_identity_block([act], 1))
+    event = render_audit_event(build_audit_block_from_events([act], 1))
     assert (event["eventSource"], event["eventName"], event["eventType"]) == (
         "iam.amazonaws.com",
         "CreateRole",
@@ -93,13 +93,17 @@ def test_changes_of_identities_are_events_of_their_service() -> None:
 def test_a_caller_without_an_arn_is_identified_as_well_as_possible() -> None:
     """Users of the host, and whoever showed a token of an identity provider."""
     command = render_audit_event(
-        build_identity_block([build_host_event(bytes(16), "ada", "principal-put", ROOT_CLAIMS.audience)], 1)
+        build_audit_block_from_events(
+            [build_event_for_local_action(bytes(16), "ada", "principal-put", ROOT_CLAIMS.audience)], 1
+        )
     )
     assert command["userIdentity"] == {"type": "Unknown", "principalId": "host:ada", "userName": "ada"}
     assert (command["eventSource"], command["eventType"]) == ("keystead", "AwsServiceEvent")
     subject = "https://login.example|pod:a"
     standing = msgspec.structs.replace(ROOT_CLAIMS, principal=subject, action="sts:AssumeRoleWithWebIdentity")
-    person = render_audit_event(build_identity_block([IdentityAuditEvent(bytes(16), standing)], 1))["userIdentity"]
+    person = render_audit_event(build_audit_block_from_events([IdentityAuditEvent(bytes(16), standing)], 1))[
+        "userIdentity"
+    ]
     assert person == {"type": "WebIdentityUser", "principalId": subject, "userName": "pod:a"}
 
 

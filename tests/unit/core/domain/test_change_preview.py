@@ -22,7 +22,6 @@ from keystead.core.domain.change_request import (
     AddMember,
     AddOperator,
     ApprovedRequest,
-    ChangeParameters,
     ChangeRequest,
     DamagedKey,
     DiscardDamagedKeys,
@@ -33,6 +32,7 @@ from keystead.core.domain.change_request import (
     RemoveMember,
     RemoveOperator,
     ReplaceDomainAttributes,
+    ReplaceDomainSettings,
     ReplaceQuorumRules,
     RetireDomainKey,
 )
@@ -162,7 +162,7 @@ PREVIEW_CASES = {
         ["operators"],
         ["authenticate"],
     ),
-    "parameters": (lambda _: ChangeParameters(DomainSettings(retirement_ms=1_000)), ["parameters"], ["less time"]),
+    "parameters": (lambda _: ReplaceDomainSettings(DomainSettings(retirement_ms=1_000)), ["parameters"], ["less time"]),
     "attributes": (
         lambda parties: ReplaceDomainAttributes(
             DomainAttributes(parties=(ModuleOrOperatorAttributes(get_first_member_id(parties), ("place=frankfurt",)),))

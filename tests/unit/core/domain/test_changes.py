@@ -13,7 +13,6 @@ from keystead.core.domain.change_request import (
     AbandonPendingDomainToken,
     AddDomainKey,
     AddMember,
-    ChangeParameters,
     DamagedKey,
     DiscardDamagedKeys,
     DomainChange,
@@ -23,6 +22,7 @@ from keystead.core.domain.change_request import (
     ReinstateDomainKey,
     RemoveMember,
     RenewSealingKey,
+    ReplaceDomainSettings,
     RetireDomainKey,
 )
 from keystead.core.domain.changes import apply_change, derive_domain_key_id
@@ -294,7 +294,7 @@ def test_recovery_members_need_not_promise(parties: Parties) -> None:
 
 def test_parameters_are_replaced(parties: Parties) -> None:
     """They are part of the domain's state."""
-    change(parties, ChangeParameters(DomainSettings(1_000)))
+    change(parties, ReplaceDomainSettings(DomainSettings(1_000)))
     assert parties.state.parameters == DomainSettings(1_000)
 
 
@@ -447,7 +447,7 @@ INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
             )
         ),
     ),
-    "the parameters that are there": ("unchanged", lambda one: ChangeParameters(one.state.parameters)),
+    "the parameters that are there": ("unchanged", lambda one: ReplaceDomainSettings(one.state.parameters)),
 }
 
 
@@ -560,9 +560,9 @@ def test_a_member_that_renewed_its_sealing_key_joined_before(parties: Parties) -
     """And one that came back joined when it did."""
     first = make_module_identity(NAMES[0]).id
     apply_change_to_state(parties, RenewSealingKey(make_proposed_sealing_key(parties, NAMES[0])))
-    assert destruction.get_domain_version_when_joined(parties.state.holders, first) == 0
+    assert destruction.get_version_that_added_member(parties.state.holders, first) == 0
     apply_change_to_state(parties, RemoveMember(first))
     apply_change_to_state(
         parties, AddMember(msgspec.structs.replace(make_domain_member(NAMES[0]), sealing=make_public_sealing_key()))
     )
-    assert destruction.get_domain_version_when_joined(parties.state.holders, first) == parties.state.version
+    assert destruction.get_version_that_added_member(parties.state.holders, first) == parties.state.version

@@ -16,7 +16,7 @@ from keystead.core.domain.change_request import (
     DomainChange,
     RecoverDomain,
 )
-from keystead.core.domain.fingerprints import compute_host_fingerprint, list_fingerprint_checks
+from keystead.core.domain.fingerprints import compute_host_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Member, MemberRole, Operator, Permission, RootSecretStorageKind
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
@@ -82,7 +82,7 @@ def test_the_fingerprint_of_a_host_is_as_specified() -> None:
 
 def list_checked_subjects(change: DomainChange, parties: Parties | None = None) -> list[str]:
     """Return what is to be compared."""
-    return [one.what for one in list_fingerprint_checks(change, None if parties is None else parties.state)]
+    return [one.what for one in list_fingerprints_to_compare(change, None if parties is None else parties.state)]
 
 
 def test_keys_that_the_domain_knows_need_no_fingerprint_check() -> None:

@@ -20,7 +20,7 @@ DOCUMENT = genesis.GENESIS_DOCUMENT_CODEC.decode(PARTIES.genesis)
 
 def test_the_hash_of_the_body_is_the_id_of_the_domain() -> None:
     """Version 0 has all signers, and no domain key."""
-    state = genesis.verify_genesis(PARTIES.genesis)
+    state = genesis.verify_genesis_document(PARTIES.genesis)
     assert state.domain == sha256(DOCUMENT.body)
     assert (state.version, state.domain_keys, state.removed_operators) == (0, (), ())
     assert {one.name for one in state.members} == {"module-1", "module-2"}
@@ -98,7 +98,7 @@ def test_an_invalid_genesis_is_refused(name: str) -> None:
     """Each missing signature and each invalid body raises its own error."""
     error, change = INVALID_GENESIS_CASES[name]
     with pytest.raises(error):
-        genesis.verify_genesis(genesis.GENESIS_DOCUMENT_CODEC.encode(change(DOCUMENT)))
+        genesis.verify_genesis_document(genesis.GENESIS_DOCUMENT_CODEC.encode(change(DOCUMENT)))
 
 
 def test_an_invalid_body_cannot_be_created() -> None:

@@ -181,8 +181,10 @@ def test_a_ledger_accepts_only_the_pinned_genesis(parties: Parties) -> None:
 def test_a_new_module_gets_the_genesis(parties: Parties) -> None:
     """It need not be a member yet."""
     ledger = make_ledger(parties)
-    assert ledger.choose_next_message(make_module_identity("module-1").id, None) == AdoptGenesis(parties.genesis)
-    assert ledger.choose_next_message(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
+    assert ledger.choose_next_message_for_module(make_module_identity("module-1").id, None) == AdoptGenesis(
+        parties.genesis
+    )
+    assert ledger.choose_next_message_for_module(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
 
 
 def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties) -> None:
@@ -190,25 +192,29 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
     ledger = make_ledger(parties)
     one, other = (make_module_identity(name).id for name in MODULES)
     origin = make_position(0, parties.hash)
-    assert ledger.choose_next_message(one, origin) is None
+    assert ledger.choose_next_message_for_module(one, origin) is None
     entry = ledger.verify(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None)
     ledger.append(entry)
     token = entry.successor.encoded
     assert (
-        ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == PromiseSuccessor(token)
+        ledger.choose_next_message_for_module(one, origin)
+        == ledger.choose_next_message_for_module(other, origin)
+        == PromiseSuccessor(token)
     )
     entry.promises[one] = parties.make_install_promise("module-1", entry.position.hash)
-    assert ledger.choose_next_message(one, origin) is None
+    assert ledger.choose_next_message_for_module(one, origin) is None
     assert entry.detect_stage_completion() is None
     entry.promises[other] = parties.make_install_promise("module-2", entry.position.hash)
     assert entry.detect_stage_completion() is TokenInstallationEvent.PROMISED_BY_ALL
-    assert ledger.choose_next_message(one, origin) is None
+    assert ledger.choose_next_message_for_module(one, origin) is None
     entry.stage = TokenInstallationStage.SPREADING
     promises = tuple(entry.promises[key] for key in sorted(entry.promises))
     assert (
-        ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == Ingest(token, promises)
+        ledger.choose_next_message_for_module(one, origin)
+        == ledger.choose_next_message_for_module(other, origin)
+        == Ingest(token, promises)
     )
-    assert ledger.choose_next_message(one, entry.position) is None
+    assert ledger.choose_next_message_for_module(one, entry.position) is None
     entry.installed.add(one)
     assert (entry.detect_stage_completion(), ledger.installed[1]) == (None, origin)
     entry.installed.add(other)
@@ -219,7 +225,7 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
         entry.position,
         None,
     )
-    assert ledger.choose_next_message(other, origin) == Ingest(token, promises)
+    assert ledger.choose_next_message_for_module(other, origin) == Ingest(token, promises)
 
 
 def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
@@ -232,10 +238,10 @@ def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
     }
     entry.stage = TokenInstallationStage.SPREADING
     outside, origin = make_module_identity("module-3").id, make_position(0, parties.hash)
-    assert ledger.choose_next_message(outside, origin) is None
-    assert ledger.choose_next_message(make_module_identity("module-1").id, origin) is not None
+    assert ledger.choose_next_message_for_module(outside, origin) is None
+    assert ledger.choose_next_message_for_module(make_module_identity("module-1").id, origin) is not None
     entry.stage = TokenInstallationStage.INSTALLED
-    assert ledger.choose_next_message(outside, origin) == ledger.choose_next_message(
+    assert ledger.choose_next_message_for_module(outside, origin) == ledger.choose_next_message_for_module(
         make_module_identity("module-1").id, origin
     )
 
@@ -247,7 +253,7 @@ def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
         ledger.verify(parties.approve_and_issue_token(parties.make_change_request(AddDomainKey()), ADA), None)
     )
     for position in (make_position(0, bytes(32)), make_position(1, bytes(32)), make_position(7, bytes(32))):
-        assert ledger.choose_next_message(make_module_identity("module-1").id, position) is None
+        assert ledger.choose_next_message_for_module(make_module_identity("module-1").id, position) is None
 
 
 def test_a_new_member_need_not_promise(parties: Parties) -> None:
@@ -258,7 +264,10 @@ def test_a_new_member_need_not_promise(parties: Parties) -> None:
         None,
     )
     ledger.append(entry)
-    assert ledger.choose_next_message(make_module_identity("module-3").id, make_position(0, parties.hash)) is None
+    assert (
+        ledger.choose_next_message_for_module(make_module_identity("module-3").id, make_position(0, parties.hash))
+        is None
+    )
     assert list(ledger.list_members()) == sorted(make_module_identity(name).id for name in (*MODULES, "module-3"))
     assert entry.added_keys == ()
 

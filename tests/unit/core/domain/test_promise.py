@@ -70,13 +70,13 @@ def test_a_promise_for_another_token_does_not_count() -> None:
 @pytest.mark.parametrize("field", ["domain", "predecessor", "successor", "member"])
 def test_an_altered_promise_is_refused(field: str) -> None:
     """The signature covers every field."""
-    word = promise.PROMISE_TO_INSTALL_CODEC.decode(make_install_promise("module-1"))
+    word = promise.PROMISE_CODEC.decode(make_install_promise("module-1"))
     edited = msgspec.structs.replace(
         word, **{field: make_module_identity("module-2").id if field == "member" else bytes(32)}
     )
     with pytest.raises((PromiseMissing, SignatureError)):
         check_install_promises(
-            promise.PROMISE_TO_INSTALL_CODEC.encode(edited),
+            promise.PROMISE_CODEC.encode(edited),
             make_install_promise("module-2"),
             make_install_promise("module-3"),
         )

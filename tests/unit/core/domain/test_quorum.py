@@ -8,11 +8,11 @@ import pytest
 from keystead.core.domain import quorum
 from keystead.core.domain.quorum import (
     KEY_ROTATION_REQUEST_KINDS,
-    KeyRotationQuorumRule,
     OperatorThreshold,
     QuorumRules,
     RequestKind,
     Rule,
+    RuleForRequestKind,
     RuleThreshold,
     check_rules,
     require_quorum,
@@ -101,7 +101,7 @@ def test_an_unsatisfiable_or_ambiguous_rule_is_refused(name: str) -> None:
 
 def make_rules_with_routine_kinds(kind: RequestKind, rule: Rule) -> QuorumRules:
     """Return rules with a constitutional rule of two officers and an auditor."""
-    return QuorumRules(OFFICERS_AND_AUDITOR, (KeyRotationQuorumRule(kind, rule),))
+    return QuorumRules(OFFICERS_AND_AUDITOR, (RuleForRequestKind(kind, rule),))
 
 
 def test_routine_kinds_can_have_their_own_rule() -> None:
@@ -133,7 +133,7 @@ def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> N
 
 def test_a_kind_has_one_rule() -> None:
     """Two rules for the same kind are refused."""
-    one = KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A,)))
+    one = RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A,)))
     with pytest.raises(UnsatisfiableRule, match="separate quorum rules"):
         check_rules(QuorumRules(OFFICERS_AND_AUDITOR, (one, one)), frozenset(EVERYONE))
 
@@ -142,7 +142,7 @@ def test_a_rule_with_too_many_quorums_is_refused() -> None:
     """Comparing it with others would take too long."""
     many = tuple(OperatorId(number.to_bytes(16, "big")) for number in range(20))
     rules = QuorumRules(
-        OperatorThreshold(10, many), (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, many)),)
+        OperatorThreshold(10, many), (RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, many)),)
     )
     with pytest.raises(UnsatisfiableRule, match="complex"):
         check_rules(rules, frozenset(many))
@@ -166,6 +166,6 @@ def test_redundant_nesting_is_unwrapped_once(monkeypatch: pytest.MonkeyPatch) ->
     rule: Rule = OperatorThreshold(5, tuple(EVERYONE))
     for _ in range(150):
         rule = RuleThreshold(1, (rule,))
-    kinds = tuple(KeyRotationQuorumRule(kind, rule) for kind in sorted(KEY_ROTATION_REQUEST_KINDS))
+    kinds = tuple(RuleForRequestKind(kind, rule) for kind in sorted(KEY_ROTATION_REQUEST_KINDS))
     check_rules(QuorumRules(rule, kinds), frozenset(EVERYONE))
     assert len(looked) == 1 + len(kinds)

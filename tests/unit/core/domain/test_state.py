@@ -9,7 +9,7 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddMember, AddOperator, DomainChange
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import DEVICE_KEY_BYTES, Operator, Permission, RootSecretStorageKind
-from keystead.core.domain.succession import apply_request
+from keystead.core.domain.succession import apply_change_request
 from keystead.errors import FormatError, NoDomain
 from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 
@@ -37,8 +37,8 @@ def test_members_and_operators_are_found_by_id() -> None:
     assert state.find_member(make_module_identity("module-1").id) == make_domain_member("module-1")
     assert state.find_member(MEMBER.id) is None
     assert state.find_operator(ADA.operator.id) == ADA.operator
-    assert state.get_operators_with(Permission.GOVERN).keys() == {ADA.operator.id}
-    assert not state.get_operators_with(Permission.SERVE)
+    assert state.get_operators_with_permission(Permission.GOVERN).keys() == {ADA.operator.id}
+    assert not state.get_operators_with_permission(Permission.SERVE)
 
 
 INVALID_PARTY_CASES: dict[str, Callable[[], DomainChange]] = {
@@ -83,4 +83,4 @@ def test_an_operator_needs_an_ed25519_key() -> None:
     """Other kinds of OpenSSH keys are refused."""
     request = change_request.CODEC.decode(PARTIES.make_change_request(AddOperator(Operator("ben", b"ssh-rsa", ()))))
     with pytest.raises(FormatError):
-        apply_request(PARTIES.state, request, {})
+        apply_change_request(PARTIES.state, request, {})

@@ -22,7 +22,7 @@ from keystead.core.domain.change_request import (
     get_required_format_level,
 )
 from keystead.core.domain.domain_token import DomainToken, TokenBody
-from keystead.core.domain.quorum import KeyRotationQuorumRule, QuorumRules, RequestKind
+from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainKeyEntry, Operator, Permission, RootSecretStorageKind
 from keystead.errors import (
     FormatError,
@@ -57,7 +57,7 @@ FRONT_END = make_person("front-end", Permission.SERVE)
 STRANGER = make_person("stranger")
 LINK = make_person("host-b", Permission.LINK)
 CONSTITUTION = make_quorum_rule(3, *PEOPLE)
-RULES = QuorumRules(CONSTITUTION, (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
+RULES = QuorumRules(CONSTITUTION, (RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
 SUBSETS = list(chain.from_iterable(combinations(PEOPLE, size) for size in range(len(PEOPLE) + 1)))
 
 COMMANDS: dict[str, tuple[DomainChange, int]] = {
@@ -157,7 +157,7 @@ def test_invalid_requests_are_refused(parties: Parties, name: str) -> None:
     """Each defect raises its own error."""
     error, make = WRONG_REQUESTS[name]
     with pytest.raises(error) as refused:
-        succession.verify_request(parties.state, parties.hash, make(parties), FIXED_NOW_MS)
+        succession.verify_change_request(parties.state, parties.hash, make(parties), FIXED_NOW_MS)
     assert type(refused.value) is error
 
 
@@ -224,7 +224,7 @@ WRONG_CHANGES: dict[str, tuple[type[Refusal], DomainChange]] = {
         ReplaceQuorumRules(
             QuorumRules(
                 make_quorum_rule(1, *PEOPLE),
-                (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),),
+                (RuleForRequestKind(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),),
             )
         ),
     ),

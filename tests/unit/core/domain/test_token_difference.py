@@ -5,7 +5,7 @@ import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, RemoveMember, RetireDomainKey
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.token_difference import CODEC, encode_token_delta, rebuild_token
+from keystead.core.domain.token_difference import TOKEN_DELTA_CODEC, encode_token_delta, rebuild_token
 from keystead.errors import FormatError, Refusal, SignatureError, StateMismatch, WrongPredecessor
 from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
 
@@ -59,7 +59,7 @@ def test_a_delta_from_another_state_is_rejected(parties: Parties) -> None:
 def test_an_altered_delta_does_not_yield_a_valid_token(parties: Parties) -> None:
     """The rebuilt token is verified like any other."""
     sent = encode_token_delta(parties.verify_successor(make_token_for_change(parties, AddDomainKey())))
-    given = CODEC.decode(sent)
+    given = TOKEN_DELTA_CODEC.decode(sent)
     for changed in (
         msgspec.structs.replace(given, commitment=bytes(32)),
         msgspec.structs.replace(given, packages=given.packages[::-1]),
@@ -67,7 +67,7 @@ def test_an_altered_delta_does_not_yield_a_valid_token(parties: Parties) -> None
         msgspec.structs.replace(given, issuer=make_module_identity("module-2").id),
     ):
         with pytest.raises(SignatureError):
-            parties.verify_successor(rebuild_token(parties.state, parties.hash, CODEC.encode(changed)))
+            parties.verify_successor(rebuild_token(parties.state, parties.hash, TOKEN_DELTA_CODEC.encode(changed)))
     for position in range(0, len(sent), 61):
         flipped = bytearray(sent)
         flipped[position] ^= 1

@@ -7,7 +7,7 @@ from msgspec.structs import astuple
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.store import IdentityStore, SealingKey
-from keystead.core.identities.store_index import StoreIndex
+from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.services.authentication.store_codec import StoreCodec, encode_store
 
 KEYS = (SealingKey(1, bytes(32)),)
@@ -37,10 +37,10 @@ def list_tables(index):
 
 @given(st.lists(STORES, min_size=2, max_size=4))
 def test_an_updated_index_equals_a_new_one(versions):
-    index, before = StoreIndex(), IdentityStore()
+    index, before = IdentityStoreIndex(), IdentityStore()
     for stored in versions:
         index, before = index.apply_change(before, stored), stored
-        assert list_tables(index) == list_tables(StoreIndex().apply_change(IdentityStore(), stored))
+        assert list_tables(index) == list_tables(IdentityStoreIndex().apply_change(IdentityStore(), stored))
 
 
 @given(st.lists(STORES, min_size=2, max_size=4))

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DroppedKey
+from keystead.core.domain.state import DomainKeyEntry, DroppedDomainKey
 from keystead.core.keys.metadata import MultiRegionState
-from keystead.core.keys.shredding import find_domain_keys_that_sealed_material
+from keystead.core.keys.shredding import find_domain_keys_protecting_material
 from keystead.identifiers import DomainKeyId
 from tests.simulators.operations import REGION, SimulatedService, make_single_key_domain
 
@@ -16,8 +16,8 @@ STATE = replace(
     make_single_key_domain(FOURTH),
     version=9,
     dropped=(
-        DroppedKey(FIRST, added_version=1, dropped_version=3),
-        DroppedKey(SECOND, added_version=2, dropped_version=7),
+        DroppedDomainKey(FIRST, added_version=1, dropped_version=3),
+        DroppedDomainKey(SECOND, added_version=2, dropped_version=7),
     ),
     domain_keys=(DomainKeyEntry(THIRD, bytes(32), 4), DomainKeyEntry(FOURTH, bytes(32), 8)),
 )
@@ -40,4 +40,4 @@ def test_external_material_depends_on_domain_keys_that_could_decrypt_it_in_trans
     metadata = service.read_key_metadata(service.create())
     version = replace(metadata.newest_version, domain_key=THIRD)
     metadata = replace(metadata, versions=(version,), **fields)
-    assert [entry.id for entry in find_domain_keys_that_sealed_material(metadata, version, STATE, THIRD)] == expected
+    assert [entry.id for entry in find_domain_keys_protecting_material(metadata, version, STATE, THIRD)] == expected

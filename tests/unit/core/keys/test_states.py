@@ -14,7 +14,7 @@ from keystead.core.keys.states import (
     allow_only_in_states,
     check_key_state,
     get_effective_state,
-    is_state_determined_by_metadata,
+    key_state_depends_only_on_metadata,
 )
 from keystead.core.protocols.aws_json.shapes import KeyState
 from keystead.errors import ServiceError
@@ -85,14 +85,14 @@ def test_a_state_that_depends_on_time_or_a_key_store_is_not_steady(
     enabled_key: KeyMetadata, fields: dict[str, Any]
 ) -> None:
     """A key with an end date, or in a key store that may be disconnected."""
-    assert is_state_determined_by_metadata(enabled_key)
-    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled_key, **fields))
+    assert key_state_depends_only_on_metadata(enabled_key)
+    assert not key_state_depends_only_on_metadata(msgspec.structs.replace(enabled_key, **fields))
 
 
 def test_a_key_whose_material_expires_is_not_steady(enabled_key: KeyMetadata) -> None:
     """It becomes PendingImport then."""
     expiring = msgspec.structs.replace(enabled_key.newest_version, expires=START_TIME_MS + 1)
-    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled_key, versions=(expiring,)))
+    assert not key_state_depends_only_on_metadata(msgspec.structs.replace(enabled_key, versions=(expiring,)))
 
 
 def test_a_suspended_key_counts_as_disabled(enabled_key: KeyMetadata) -> None:

@@ -3,7 +3,7 @@
 import pytest
 from botocore.session import get_session
 
-from keystead.core.objects.headers import check_headers, merge_query_headers
+from keystead.core.objects.headers import add_headers_from_query_string, check_headers
 from keystead.core.objects.operations import OPERATIONS
 from keystead.errors import ServiceError
 
@@ -87,13 +87,13 @@ def test_a_header_that_would_be_ignored_is_refused(operation, header, code):
 def test_headers_may_be_in_the_url():
     """Where clients sign them for others."""
     in_url = [("X-Amz-Checksum-Sha256", "47DE"), ("x-amz-meta-name", "à")]
-    found = merge_query_headers({"host": "a", "x-amz-meta-name": "Ã\xa0"}, in_url)
+    found = add_headers_from_query_string({"host": "a", "x-amz-meta-name": "Ã\xa0"}, in_url)
     assert found == {"host": "a", "x-amz-meta-name": "Ã\xa0", "x-amz-checksum-sha256": "47DE"}
 
 
 def test_the_checksum_of_an_empty_body_in_a_url_is_ignored():
     """The SDK for JavaScript signs it into the URL of every upload."""
-    assert not merge_query_headers({}, [("x-amz-checksum-crc32", "AAAAAA==")])
+    assert not add_headers_from_query_string({}, [("x-amz-checksum-crc32", "AAAAAA==")])
 
 
 @pytest.mark.parametrize(
@@ -108,4 +108,4 @@ def test_the_checksum_of_an_empty_body_in_a_url_is_ignored():
 def test_query_parameters_cannot_contradict_or_inject_headers(in_url):
     """Neither another value nor another header."""
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        merge_query_headers({"x-amz-acl": "public-read"}, in_url)
+        add_headers_from_query_string({"x-amz-acl": "public-read"}, in_url)

@@ -337,7 +337,7 @@ def test_a_malformed_stored_policy_allows_nothing(service: SimulatedService) -> 
     key_id: KeyId = service.create()
     record, text = service.records[key_id], b"no policy"
     metadata = msgspec.structs.replace(service.read_key_metadata(key_id), policy=compute_attachment_digest(text))
-    sealed = service.vault.seal_metadata(encode_metadata(metadata)).head
+    sealed = service.vault.encrypt_metadata(encode_metadata(metadata)).head
     service.records[key_id] = KeyRecord(sealed, record.tokens, {POLICY_ATTACHMENT: text})
     with pytest.raises(RecordError, match="policy"):
         service.encrypt(key_id)

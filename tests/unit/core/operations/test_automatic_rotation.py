@@ -45,7 +45,7 @@ def rewrite(service: SimulatedService, key_id: KeyId, **fields: Any) -> None:
     """Change the metadata as no operation does."""
     record, metadata = service.records[key_id], msgspec.structs.replace(service.read_key_metadata(key_id), **fields)
     service.records[key_id] = KeyRecord(
-        service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
+        service.vault.encrypt_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
 
 

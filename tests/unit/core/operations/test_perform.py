@@ -9,7 +9,7 @@ import pytest
 from keystead.core.keys.attachments import KeyAlias, encode_aliases
 from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, compute_attachment_digest
-from keystead.core.operations.context import DEFAULT_KEY_UPDATE_LIMIT, OperationContext
+from keystead.core.operations.context import MAX_RECENT_UPDATES_PER_KEY, OperationContext
 from keystead.core.operations.operation import perform_operation
 from keystead.core.operations.table import find_operation
 from keystead.core.protocols.aws_json.shapes import (
@@ -105,7 +105,7 @@ def test_a_key_of_another_region_or_account_is_refused(stage: ThreeKeySetup, els
     record = stage.service.records[stage.one]
     metadata = msgspec.structs.replace(stage.service.read_key_metadata(stage.one), **elsewhere)
     foreign = KeyRecord(
-        stage.service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
+        stage.service.vault.encrypt_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     stage.service.tamper = lambda _: (foreign,)
     for operation, members in (
@@ -231,7 +231,7 @@ def test_key_metadata_contains_unexpired_proofs_only(stage: ThreeKeySetup) -> No
 def test_too_many_changes_of_a_key_are_throttled(stage: ThreeKeySetup) -> None:
     """Until the recorded proofs expire."""
     service = stage.service
-    for number in range(DEFAULT_KEY_UPDATE_LIMIT - 2):
+    for number in range(MAX_RECENT_UPDATES_PER_KEY - 2):
         service.call("UpdateKeyDescription", key_id=stage.one, description=str(number))
     with expect_service_error("ThrottlingException"):
         service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
@@ -244,7 +244,7 @@ def test_frequent_changes_cannot_block_restricting_a_key(stage: ThreeKeySetup) -
     service = stage.service
     grant = {"key_id": stage.one, "grantee_principal": root_arn(ACCOUNT), "operations": ["Decrypt"]}
     made = service.call("CreateGrant", **grant).grant_id
-    while len(service.read_key_metadata(stage.one).recent) < DEFAULT_KEY_UPDATE_LIMIT:
+    while len(service.read_key_metadata(stage.one).recent) < MAX_RECENT_UPDATES_PER_KEY:
         service.call("UpdateKeyDescription", key_id=stage.one, description="flood")
     with expect_service_error("ThrottlingException"):
         service.call("CreateGrant", **grant)

@@ -9,9 +9,9 @@ from keystead.core.keys.metadata import DAY_MS, KeyMetadata, MultiRegionState
 from keystead.core.keys.record import KeyRecord, KeyTransaction, VerifiedKeyRecord
 from keystead.core.replication.applying import (
     apply_replication_message,
-    finish_step_waiting_for_replicas,
+    build_postponed_change_to_primary_key,
+    give_up_notifying_primary_of_deletion,
     has_pending_replication,
-    stop_awaiting_primary,
 )
 from keystead.core.replication.message import MessageContents, RegionAddress
 from keystead.core.replication.shared import get_shared_properties
@@ -227,7 +227,7 @@ def test_a_primary_takes_its_next_step_once_replicas_allow_it(
     """``has_pending_replication`` reports the key then."""
     key = make_multi_region_key(service, knows, **before)
     assert has_pending_replication(key.metadata) is bool(changed)
-    metadata = get_metadata_after_change(service, key, finish_step_waiting_for_replicas(service.vault, key, 1))
+    metadata = get_metadata_after_change(service, key, build_postponed_change_to_primary_key(service.vault, key, 1))
     assert {name: getattr(metadata, name) for name in changed} == changed
     assert (metadata is key.metadata) is not bool(changed)
 
@@ -235,7 +235,7 @@ def test_a_primary_takes_its_next_step_once_replicas_allow_it(
 def test_an_excluded_primary_is_given_up_once(service: SimulatedService) -> None:
     """Only if its domain is excluded. Later domain keys are not awaited again."""
     ended = make_multi_region_key(service, REPLICA, shredded=7)
-    assert stop_awaiting_primary(service.vault, ended, lambda _: False) is None
-    assert stop_awaiting_primary(service.vault, ended, lambda region: region == FAR) is not None
+    assert give_up_notifying_primary_of_deletion(service.vault, ended, lambda _: False) is None
+    assert give_up_notifying_primary_of_deletion(service.vault, ended, lambda region: region == FAR) is not None
     again = replace(ended, metadata=replace(ended.metadata, multi_region=replace(REPLICA, sent_until=bytes(16))))
-    assert stop_awaiting_primary(service.vault, again, lambda _: True) is None
+    assert give_up_notifying_primary_of_deletion(service.vault, again, lambda _: True) is None

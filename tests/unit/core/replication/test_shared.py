@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from keystead.core.keys.metadata import KeyMetadata, MultiRegionState
 from keystead.core.replication.shared import (
-    get_primary_to_notify_of_deletion,
-    is_pending_material_missing,
+    get_region_to_notify_of_deleted_replica,
+    may_any_region_lack_new_key_material,
     record_regions_to_notify,
 )
 from keystead.identifiers import Region
@@ -39,7 +39,9 @@ def test_an_ended_replica_awaits_the_acknowledgement_of_its_primary(
     metadata: KeyMetadata, related: MultiRegionState | None, shredded: int, awaited: Region | None
 ) -> None:
     """No other key may still send it material."""
-    assert get_primary_to_notify_of_deletion(replace(metadata, multi_region=related, shredded=shredded)) == awaited
+    assert (
+        get_region_to_notify_of_deleted_replica(replace(metadata, multi_region=related, shredded=shredded)) == awaited
+    )
 
 
 def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata: KeyMetadata) -> None:
@@ -62,10 +64,10 @@ def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata:
 def test_pending_material_is_awaited_until_every_region_has_it(metadata: KeyMetadata) -> None:
     """Including this region, which may have to import it."""
     waiting = replace(metadata, multi_region=PRIMARY, pending=replace(metadata.newest_version, number=0))
-    assert not is_pending_material_missing(waiting)
-    assert is_pending_material_missing(replace(waiting, multi_region=replace(PRIMARY, unacknowledged=(FAR,))))
-    assert is_pending_material_missing(
+    assert not may_any_region_lack_new_key_material(waiting)
+    assert may_any_region_lack_new_key_material(replace(waiting, multi_region=replace(PRIMARY, unacknowledged=(FAR,))))
+    assert may_any_region_lack_new_key_material(
         replace(waiting, pending=replace(metadata.newest_version, number=0, removed_from=bytes(16)))
     )
     for other in ({"pending": None}, {"multi_region": None}):
-        assert not is_pending_material_missing(replace(waiting, **other))
+        assert not may_any_region_lack_new_key_material(replace(waiting, **other))

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.vault import PlaintextMaterial
 from keystead.core.keys.versions import build_key_version
@@ -30,9 +30,9 @@ def key(service: SimulatedService) -> VerifiedKeyRecord:
 @pytest.fixture
 def key_with_pending_material(service: SimulatedService, key: VerifiedKeyRecord) -> VerifiedKeyRecord:
     """The same key with pending material for its second version."""
-    new = service.vault.generate_encrypted_key_material(key.metadata, PENDING_VERSION_NUMBER)
+    new = service.vault.generate_encrypted_key_material(key.metadata, PENDING_KEY_VERSION_NUMBER)
     metadata = replace(key.metadata, pending=build_key_version(new, 7, "ON_DEMAND"))
-    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION_NUMBER: new.change.token})
+    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_KEY_VERSION_NUMBER: new.change.token})
 
 
 def make_shared_properties(
@@ -42,7 +42,7 @@ def make_shared_properties(
     known = get_shared_properties(key.metadata)
     assert known is not None
     versions = [replace(known.versions[0], number=number, material_id=one) for number, one in enumerate(materials, 1)]
-    pending = replace(known.versions[0], number=PENDING_VERSION_NUMBER, material_id=waits) if waits else None
+    pending = replace(known.versions[0], number=PENDING_KEY_VERSION_NUMBER, material_id=waits) if waits else None
     return replace(known, versions=tuple(versions), pending=pending)
 
 
@@ -64,7 +64,7 @@ def test_pending_material_becomes_the_version_of_the_primary(
         make_shared_properties(key_with_pending_material, first.material_id, second.material_id),
         {},
     )
-    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_VERSION_NUMBER,))
+    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_KEY_VERSION_NUMBER,))
     assert [one.material_id for one in received.fields["versions"]] == [first.material_id, second.material_id]
     assert received.fields["pending"] is None
     other = make_replicated_material(service, key_with_pending_material)
@@ -96,15 +96,15 @@ def test_pending_material_stays_until_the_primary_changes_it(
     none = synchronize_versions(
         service.vault, key_with_pending_material, make_shared_properties(key_with_pending_material, known), {}
     )
-    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_VERSION_NUMBER,), None)
+    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_KEY_VERSION_NUMBER,), None)
     other = make_replicated_material(service, key_with_pending_material)
     replaced = synchronize_versions(
         service.vault,
         key_with_pending_material,
         make_shared_properties(key_with_pending_material, known, waits=other.id),
-        {PENDING_VERSION_NUMBER: other},
+        {PENDING_KEY_VERSION_NUMBER: other},
     )
-    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_VERSION_NUMBER], ())
+    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_KEY_VERSION_NUMBER], ())
     assert replaced.fields["pending"].material_id == other.id
 
 
@@ -128,7 +128,7 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
         make_shared_properties(key_with_pending_material, first.material_id, second.material_id),
         {},
     )
-    assert (received.tokens, received.removed) == ((), (PENDING_VERSION_NUMBER,))
+    assert (received.tokens, received.removed) == ((), (PENDING_KEY_VERSION_NUMBER,))
     assert [one.has_material for one in received.fields["versions"]] == [True, False]
 
 

@@ -24,7 +24,7 @@ class History:
         self.hosts = [Host(name, self.domain, self.database, self.wire) for name in "abc"]
         self.domain.set_operators(*[one.person for one in self.hosts])
         first = self.hosts[0].start()
-        first.credentials.create_root(ACCOUNT)
+        first.credentials.create_root_user(ACCOUNT)
         first.follow()
         for host in self.hosts[1:]:
             asyncio.run(host.join("a"))
@@ -42,7 +42,7 @@ class History:
         else:
             self.change(host)
         for one in self.hosts:
-            generation = one.sharing.file.parse_generation(one.sharing.file.ciphertext)
+            generation = one.sharing.file.parse_generation_number(one.sharing.file.ciphertext)
             assert generation >= self.generations[one.name]
             self.generations[one.name] = generation
 

@@ -5,14 +5,18 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.identity_trail import format_trail_directory_name, open_identity_trail, open_trail_for_archiver
+from keystead.bootstrap.identity_trail import (
+    format_audit_trail_directory_name,
+    open_authentication_audit_trail,
+    open_trail_for_archiver,
+)
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import TrailReader
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import publish_data_format_level
-from keystead.services.authentication.audit_trail import AuditTrailViewForArchiver, IdentityAuditTrail
+from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
 LATER_TIME_MS = 1_000_000
@@ -22,24 +26,24 @@ LATER_TIME_MS = 1_000_000
 def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
     """Return the trail as the running service writes it."""
     publish_data_format_level(HostDisk(tmp_path / "domain", public=True), MAX_SUPPORTED_FORMAT_LEVEL)
-    with open_identity_trail(tmp_path, KEY, tmp_path) as trail:
+    with open_authentication_audit_trail(tmp_path, KEY, tmp_path) as trail:
         yield trail
 
 
 @pytest.fixture
-def archivable_trail(tmp_path: Path) -> AuditTrailViewForArchiver:
+def archivable_trail(tmp_path: Path) -> ArchivableAuditTrail:
     """Return it as the archiver gets it."""
     return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
 
 
-def finish(archived: AuditTrailViewForArchiver) -> int:
+def finish(archived: ArchivableAuditTrail) -> int:
     """Finish the current part; return the number of the last finished one."""
     archived.rotate_file_if_started_before(HostClock().now() + LATER_TIME_MS)
     return archived.last_finished_file_number
 
 
 def test_an_audit_file_is_finished_while_others_write(
-    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
 ) -> None:
     """They go on in the next one. An empty part is never finished."""
     assert finish(archivable_trail) == 0
@@ -48,7 +52,7 @@ def test_an_audit_file_is_finished_while_others_write(
     assert (archivable_trail.last_finished_file_number, archivable_trail.get_disk_usage().oldest) == (0, 1)
     assert [finish(archivable_trail) for _ in range(3)] == [1, 1, 1]
     trail.record(AUDIT_EVENT)
-    with open_identity_trail(tmp_path, KEY, tmp_path) as command:
+    with open_authentication_audit_trail(tmp_path, KEY, tmp_path) as command:
         command.record(AUDIT_EVENT)
     trail.record(AUDIT_EVENT)
     assert finish(archivable_trail) == 2
@@ -57,7 +61,7 @@ def test_an_audit_file_is_finished_while_others_write(
 
 
 def test_archived_audit_files_can_be_removed(
-    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
 ) -> None:
     """The rest is a valid trail, and goes on."""
     trail.record(AUDIT_EVENT)
@@ -65,18 +69,18 @@ def test_archived_audit_files_can_be_removed(
     content = archivable_trail.read(1, 0, archiving.MAX_CHUNK_BYTES)
     archivable_trail.remove_oldest_file(1, archiving.verify_audit_file(content).digest)
     trail.record(AUDIT_EVENT)
-    folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
+    folder = tmp_path / format_audit_trail_directory_name(SERVICE.operator.id)
     assert [path.name for path in folder.iterdir()] == ["2.log"]
     (entry,) = TrailReader().read((folder / "2.log").read_bytes())
     assert entry.number == 2
 
 
 def test_the_archiver_does_not_wait_for_writers(
-    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
 ) -> None:
     """A command that was stopped while it writes must not stop the service, which answers the archiver itself."""
     trail.record(AUDIT_EVENT)
-    stopped = HostDisk(tmp_path / format_trail_directory_name(SERVICE.operator.id))
+    stopped = HostDisk(tmp_path / format_audit_trail_directory_name(SERVICE.operator.id))
     stopped.lock()
     assert finish(archivable_trail) == 0
     stopped.unlock()
@@ -84,7 +88,7 @@ def test_the_archiver_does_not_wait_for_writers(
 
 
 def test_nothing_is_archived_before_the_upgrade_is_finished(
-    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
     publish_data_format_level(HostDisk(tmp_path / "domain", public=True), 2)
@@ -93,10 +97,10 @@ def test_nothing_is_archived_before_the_upgrade_is_finished(
 
 
 def test_a_trail_can_be_moved_as_a_whole(
-    trail: IdentityAuditTrail, archivable_trail: AuditTrailViewForArchiver, tmp_path: Path
+    trail: IdentityAuditTrail, archivable_trail: ArchivableAuditTrail, tmp_path: Path
 ) -> None:
     """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
-    folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
+    folder = tmp_path / format_audit_trail_directory_name(SERVICE.operator.id)
     trail.record(AUDIT_EVENT)
     finish(archivable_trail)
     trail.record(AUDIT_EVENT)

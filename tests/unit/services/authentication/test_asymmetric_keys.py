@@ -36,7 +36,7 @@ PUBLIC_KEY = derive_public_key(ASYMMETRIC_CREDENTIALS.access_key, ASYMMETRIC_CRE
 def credentials() -> CredentialStore:
     """A register with a root user, who has an ordinary and an asymmetric access key."""
     found = CredentialStore(MemoryDisk(SeededRandomness(7, "authentication")), SystemRandomness())
-    found.create_root(ACCOUNT)
+    found.create_root_user(ACCOUNT)
     key = AccessKey(ASYMMETRIC_CREDENTIALS.access_key, b"")
     found.replace_identities(add_access_key(found.identities, root_arn(ACCOUNT), key, public=PUBLIC_KEY))
     return found

@@ -51,7 +51,7 @@ def make_disk() -> MemoryDisk:
 def make_authenticator(disk: MemoryDisk | None = None) -> tuple[Authenticator, Credentials]:
     """Return an authenticator that knows one root user, and that user's credentials."""
     store = CredentialStore(disk or make_disk(), SystemRandomness())
-    access_key_id, secret = store.create_root(ACCOUNT)
+    access_key_id, secret = store.create_root_user(ACCOUNT)
     return Authenticator(store, frozenset({REGION}), SystemRandomness()), Credentials(access_key_id, secret)
 
 
@@ -259,7 +259,7 @@ HOUR_MS = 3_600_000
 def make_store(disk: MemoryDisk | None = None) -> CredentialStore:
     """Return a store that knows the root user, a user and a role."""
     store = CredentialStore(disk or make_disk(), SystemRandomness())
-    store.create_root(ACCOUNT)
+    store.create_root_user(ACCOUNT)
     for identity in (
         Identity(ALICE, "AIDAALICEALICEALICE", (POLICY,), POLICY, {"Team": "red"}),
         Identity(APP, "AROAAPPAPPAPPAPP", (POLICY,), "", {"team": "blue", "cost": "7"}),

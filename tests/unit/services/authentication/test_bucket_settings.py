@@ -133,7 +133,7 @@ def test_before_the_upgrade_is_finished_records_keep_the_released_format(service
     )
     assert service.expect_denied("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
     change(service, "PUT", "encryption", format_encryption(SSEAlgorithm="aws:kms", KMSMasterKeyID="alias/mine"))
-    key, sealed = service.credentials.contents_without_identities.bucket_keys[0].secret, service.record[1:]
+    key, sealed = service.credentials.keys_and_settings.bucket_keys[0].secret, service.record[1:]
     fields = msgspec.msgpack.decode(
         unseal(key, DomainSeparationLabel.BUCKET, sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], b"\x01bucket")
     )

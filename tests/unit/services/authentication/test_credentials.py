@@ -11,7 +11,7 @@ from keystead.identifiers import AccountId
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import MAX_RELOADS_BETWEEN_REFRESHES, CredentialStore
+from keystead.services.authentication.credentials import MAX_RELOADS_AFTER_FAILED_LOOKUPS, CredentialStore
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
@@ -26,7 +26,7 @@ def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
     """A new store on the same disk knows the access key; the secret is nowhere on the disk in clear."""
     disk = make_disk()
     store = CredentialStore(disk, SystemRandomness())
-    access_key_id, secret = store.create_root(ACCOUNT)
+    access_key_id, secret = store.create_root_user(ACCOUNT)
     again = CredentialStore(disk, SystemRandomness())
     found = again.find(access_key_id, None)
     assert found is not None
@@ -60,7 +60,7 @@ def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
 def test_altered_credentials_stop_the_service(name: str, content: bytes, error: type[Exception]) -> None:
     """A store that was altered is refused at the start instead of starting with fewer users."""
     disk = make_disk()
-    CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
+    CredentialStore(disk, SystemRandomness()).create_root_user(ACCOUNT)
     disk.write(name, content)
     with pytest.raises(error):
         CredentialStore(disk, SystemRandomness())
@@ -69,7 +69,7 @@ def test_altered_credentials_stop_the_service(name: str, content: bytes, error: 
 def test_a_lost_sealing_key_is_not_regenerated() -> None:
     """With the credentials there and their key gone, a new key would hide the loss: the start is refused."""
     disk = make_disk()
-    CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
+    CredentialStore(disk, SystemRandomness()).create_root_user(ACCOUNT)
     disk.remove("credentials.key")
     with pytest.raises(SealError):
         CredentialStore(disk, SystemRandomness())
@@ -80,7 +80,7 @@ def test_changes_by_another_process_are_visible_at_once() -> None:
     """New principals are found by reloading the register, removed ones disappear with the next refresh."""
     disk = make_disk()
     service, command = (CredentialStore(disk, SystemRandomness()) for _ in range(2))
-    first, _ = command.create_root(ACCOUNT)
+    first, _ = command.create_root_user(ACCOUNT)
     assert service.find(first, None) is not None
     assert service.find("AKIANOBODY", None) is None
     command.replace_identities(put_identity((), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOBBOB")))
@@ -106,7 +106,7 @@ def test_an_altered_identity_store_changes_nothing() -> None:
     """The loaded credentials stay in use, and ``refresh`` raises."""
     disk = make_disk()
     service = CredentialStore(disk, SystemRandomness())
-    first, _ = service.create_root(ACCOUNT)
+    first, _ = service.create_root_user(ACCOUNT)
     disk.write("credentials.sealed", b"\x01" + bytes(80))
     with pytest.raises(SealError):
         service.refresh()
@@ -118,7 +118,7 @@ def test_an_altered_identity_store_changes_nothing() -> None:
 def test_an_inactive_access_key_authenticates_nobody() -> None:
     """It stays in the register, and can be activated again."""
     store = CredentialStore(make_disk(), SystemRandomness())
-    access_key_id, _ = store.create_root(ACCOUNT)
+    access_key_id, _ = store.create_root_user(ACCOUNT)
     (root,) = store.identities
     (key,) = root.keys
     store.replace_identities((replace(root, keys=(replace(key, active=False),)),))
@@ -164,8 +164,8 @@ def test_unknown_access_keys_do_not_reload_the_store_each_time() -> None:
     before = disk.reads
     for number in range(1_000):
         assert store.find(f"AKIA{number:016}", None) is None
-    assert disk.reads - before == MAX_RELOADS_BETWEEN_REFRESHES
-    access_key_id, _ = CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
+    assert disk.reads - before == MAX_RELOADS_AFTER_FAILED_LOOKUPS
+    access_key_id, _ = CredentialStore(disk, SystemRandomness()).create_root_user(ACCOUNT)
     assert store.find(access_key_id, None) is None
     store.refresh()
     before = disk.reads

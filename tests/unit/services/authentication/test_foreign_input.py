@@ -11,7 +11,7 @@ from keystead.primitives.secret import Secret
 from keystead.services.authentication.joining import obtain_identity_store
 from keystead.services.authentication.store_codec import encode_store
 from keystead.services.key_stores.registry import KeyStoreRegistry
-from keystead.transport.clients.identity_store_client import NewerIdentityStore
+from keystead.transport.clients.identity_store_client import FetchedIdentityStore
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS
@@ -33,7 +33,7 @@ class OtherHost:
     """Gives this response to every request, also as the only one of all other hosts."""
 
     def __init__(self, sealed, key):
-        self._response = NewerIdentityStore(sealed, key)
+        self._response = FetchedIdentityStore(sealed, key)
 
     async def fetch_identity_store_if_newer(self, *_):
         return self._response
@@ -78,7 +78,7 @@ def test_an_unusable_key_store_registry_is_not_written():
     disk = MemoryDisk(SEEDED_RANDOMNESS)
     file = KeyStoreRegistry(disk, SEEDED_RANDOMNESS).file
     with pytest.raises(FormatError):
-        file.replace_from_peer(file.seal(b"\xc1", 9))
+        file.replace_with_copy_from_peer(file.seal(b"\xc1", 9))
     assert file.ciphertext is None
 
 

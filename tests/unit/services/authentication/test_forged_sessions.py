@@ -47,9 +47,9 @@ def test_a_signing_key_belongs_to_a_secret_and_not_to_an_access_key_id():
 
 def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
     store = make_store(version="now")
-    former = store.contents_without_identities.session_keys
+    former = store.keys_and_settings.session_keys
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    root_key, _ = store.create_root(ACCOUNT)
+    root_key, _ = store.create_root_user(ACCOUNT)
     forged = replace(make_session(ALICE, DEFAULT_TIME_MS), key=AccessKey(root_key, b"chosen by the forger"))
     assert not is_session_accepted(store, forged, forge_session_token(former, forged))
 

@@ -93,12 +93,12 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
         hosts, lambda: first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS, revoke_sessions=True)
     )
     second.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    sides = [host.credentials.contents_without_identities for host in (first, second)]
+    sides = [host.credentials.keys_and_settings for host in (first, second)]
     file_keys = {bytes(host.credentials.file.key.view) for host in (first, second)}
     bucket = Bucket(name="photos", account=ACCOUNT, region=Region("eu-central-1"), created=DEFAULT_TIME_MS)
     records = [encrypt_bucket_record(bucket, side.bucket_keys, SEEDED_RANDOMNESS) for side in sides]
     settle(hosts)
-    merged = first.credentials.contents_without_identities
+    merged = first.credentials.keys_and_settings
     assert bytes(first.credentials.file.key.view) not in file_keys
     assert not {key.secret for key in merged.session_keys} & {key.secret for key in sides[1].session_keys}
     for record, side in zip(records, sides, strict=True):

@@ -26,7 +26,7 @@ class JoinScenario:
         self.wire, self.database, self.domain = Wire(), Database(), Domain()
         self.first, self.second = (Host(name, self.domain, self.database, self.wire) for name in ("a", "b"))
         self.domain.set_operators(self.first.person, self.second.person, FRONT_END)
-        self.first.start().credentials.create_root(ACCOUNT)
+        self.first.start().credentials.create_root_user(ACCOUNT)
 
     def is_refused(self, host=None):
         """Whether a host gets nothing."""
@@ -98,7 +98,7 @@ def test_a_relay_cannot_change_or_replay_a_response():
     joining = JoinScenario()
     joining.first.follow()
     false = Host("a", joining.domain, Database(), Wire())
-    false.start().credentials.create_root(ACCOUNT)
+    false.start().credentials.create_root_user(ACCOUNT)
     answers: list[bytes] = []
 
     def changed(decoded):
@@ -106,12 +106,12 @@ def test_a_relay_cannot_change_or_replay_a_response():
 
     def repeated(decoded):
         answers.append(authentication.encode(decoded))
-        return authentication.decode_message_to_peer_service(answers[0])
+        return authentication.decode_message_from_other_host(answers[0])
 
     for change in (changed, repeated):
 
         def relayed(to, message, change=change):
-            decoded = authentication.decode_message_to_peer_service(message) if to == "back" else None
+            decoded = authentication.decode_message_from_other_host(message) if to == "back" else None
             return authentication.encode(change(decoded)) if isinstance(decoded, IdentityStoreResponse) else message
 
         joining.wire.relayed = relayed
@@ -152,7 +152,7 @@ async def _request_key_as_version_0_2(joining):
 
     recipient, identity = RecipientKey.generate(SEEDED_RANDOMNESS), joining.second.identity
     channel = await joining.wire.connect("a", Asking())
-    challenge = authentication.decode_message_to_peer_service(received.pop())
+    challenge = authentication.decode_message_from_other_host(received.pop())
     signature = identity.key.sign_ed25519(
         DomainSeparationLabel.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public_key
     )
@@ -163,6 +163,6 @@ async def _request_key_as_version_0_2(joining):
     )
     if not received:
         return None
-    answer = authentication.decode_message_to_peer_service(received.pop())
+    answer = authentication.decode_message_from_other_host(received.pop())
     with recipient.open(DomainSeparationLabel.REGISTER_KEY.value, answer.sealed) as key:
         return bytes(key.view)

@@ -105,7 +105,7 @@ def test_a_long_response_counts_as_many_requests() -> None:
     bill = request_quotas.RequestQuotaMeter(limiter)
     for _ in range(2):
         bill.count_request("iam", "account", mutates=False, is_root=False)
-    bill.count_response_bytes(99 * request_quotas.RESPONSE_BYTES_PER_EXTRA_REQUEST)
+    bill.count_response_bytes(99 * request_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT)
     assert count_admitted(limiter, request_quotas.IAM_READS_QUOTA, ("account", False)) == 400
 
 
@@ -116,7 +116,7 @@ def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypa
     iam.create_user(UserName="large")
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{'x' * 1_000}"}
     iam.put_user_policy(UserName="large", PolicyName="large", PolicyDocument=json.dumps({"Statement": statement}))
-    monkeypatch.setattr(request_quotas, "REWRITTEN_BYTES_PER_EXTRA_REQUEST", 1_000)
+    monkeypatch.setattr(request_quotas, "IDENTITY_STORE_BYTES_PER_QUOTA_UNIT", 1_000)
     rates.update({request_quotas.IAM_CHANGES_QUOTA: 0.4, request_quotas.IAM_READS_QUOTA: 0.4})  # bursts of four
     tags = [{"Key": "a", "Value": "b"}]
     assert [try_call(iam.tag_user, UserName="large", Tags=tags) for _ in range(3)] == ["", "", "Throttling"]

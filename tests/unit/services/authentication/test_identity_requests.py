@@ -70,7 +70,7 @@ class Service:
         dice = SeededRandomness(5, "identity requests")
         disk = MemoryDisk(dice)
         self.credentials = CredentialStore(disk, dice)
-        self.root = self.credentials.create_root(ACCOUNT)
+        self.root = self.credentials.create_root_user(ACCOUNT)
         self.failure: Exception | None = None
         self.reported: list[str] = []
         self.log = MemoryLog()

@@ -158,7 +158,7 @@ def test_the_audit_trail_survives_a_crash_during_a_write(monkeypatch: pytest.Mon
     command.record(AUDIT_EVENT)
     reader, found = read_audit_trail(log)
     assert (reader.signed, len(found), reader.part) == (4, 4, 2)
-    monkeypatch.setattr(writing, "MAX_SHARED_AUDIT_FILE_BYTES", 1)
+    monkeypatch.setattr(writing, "MAX_MULTI_PROCESS_FILE_BYTES", 1)
     service.record(AUDIT_EVENT)
     assert read_audit_trail(log)[0].part == 3
 

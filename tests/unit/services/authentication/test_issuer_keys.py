@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.fetch_report import list_failures, list_skipped_keys
+from keystead.core.identities.fetch_report import list_issuer_key_download_failures, list_unusable_issuer_keys
 from keystead.core.identities.issuers import (
     Issuer,
     IssuerKey,
@@ -19,7 +19,7 @@ from keystead.core.identities.issuers import (
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.services.authentication.issuer_keys import (
     MAX_REQUESTS_AWAITING_DOWNLOAD,
-    MIN_ON_DEMAND_INTERVAL_SECONDS,
+    ON_DEMAND_FETCH_COOLDOWN_SECONDS,
     REFRESH_INTERVAL_SECONDS,
     RETRY_INTERVAL_SECONDS,
     IssuerKeyRefresher,
@@ -115,7 +115,7 @@ def test_a_token_with_a_new_key_triggers_a_fetch() -> None:
         assert provider.stored_keys == make_issuer_keys(2)
         assert not await provider.followed.refresh_on_demand(URL)
         assert provider.fetched == 2
-        await asyncio.sleep(MIN_ON_DEMAND_INTERVAL_SECONDS)
+        await asyncio.sleep(ON_DEMAND_FETCH_COOLDOWN_SECONDS)
         assert await provider.followed.refresh_on_demand(URL)
 
     provider.run_with_refresh(script)
@@ -189,7 +189,7 @@ def test_the_cause_of_a_failure_is_reported_until_a_fetch_succeeds() -> None:
 
     async def script() -> None:
         await asyncio.sleep(RETRY_INTERVAL_SECONDS + 0.5)  # the next attempt has begun
-        assert list_failures(provider.followed.list_download_problems()) == {URL: "it is away"}
+        assert list_issuer_key_download_failures(provider.followed.list_download_problems()) == {URL: "it is away"}
         await asyncio.sleep(RETRY_INTERVAL_SECONDS)
         assert list(provider.followed.list_download_problems()) == []
 
@@ -202,7 +202,7 @@ def test_skipped_keys_are_named_or_counted() -> None:
 
     async def script() -> None:
         await asyncio.sleep(RETRY_INTERVAL_SECONDS)
-        *named, others = list_skipped_keys(provider.followed.list_download_problems(), URL)
+        *named, others = list_unusable_issuer_keys(provider.followed.list_download_problems(), URL)
         assert [text.partition(":")[0] for text in named] == [f"key enc-{number}" for number in range(10)]
         assert others == "2 more of its keys"
 

@@ -22,19 +22,19 @@ def test_each_region_has_the_proof_key_of_its_session() -> None:
     domain = ModuleDomain(1).install_domain_key()
     near, far = FakeSessionKeeper(), FakeSessionKeeper(domain.negotiate_session("voucher"))
     vouching = CachingMacKeyProvider({NEAR: near, FAR: far})
-    assert set(vouching.get_proof_keys()) == {FAR}
-    first = vouching.get_proof_keys()[FAR]
+    assert set(vouching.get_mac_keys_by_region()) == {FAR}
+    first = vouching.get_mac_keys_by_region()[FAR]
     assert far.current_session is not None
     assert (first.index, vouching.get_session_tokens()) == (1, (b"", far.current_session.operator_key_token))
     near.current_session = domain.negotiate_session("voucher")
-    assert vouching.get_proof_keys()[FAR] is first
-    assert vouching.get_proof_keys()[NEAR].index == 0
+    assert vouching.get_mac_keys_by_region()[FAR] is first
+    assert vouching.get_mac_keys_by_region()[NEAR].index == 0
     assert vouching.get_session_tokens() == (
         near.current_session.operator_key_token,
         far.current_session.operator_key_token,
     )
     far.current_session = domain.negotiate_session("voucher")
-    assert vouching.get_proof_keys()[FAR] is not first
+    assert vouching.get_mac_keys_by_region()[FAR] is not first
     near.current_session = None
-    assert set(vouching.get_proof_keys()) == {FAR}
+    assert set(vouching.get_mac_keys_by_region()) == {FAR}
     assert vouching.get_session_tokens() == (b"", far.current_session.operator_key_token)

@@ -19,7 +19,7 @@ class Hosts:
         self.all = [Host(name, self.domain, self.database, self.wire) for name in "abc"]
         self.domain.set_operators(*[one.person for one in self.all])
         first = self.all[0].start()
-        first.credentials.create_root(ACCOUNT)
+        first.credentials.create_root_user(ACCOUNT)
         first.follow()
         self.key = first.register_ben()
         asyncio.run(first.synchronize())
@@ -121,4 +121,4 @@ def test_a_service_with_an_outdated_domain_removes_no_host():
     behind = Domain(first.person, second.person)
     assert behind.version < hosts.domain.version
     assert not first.follow(behind)
-    assert third.identity.operator in first.credentials.contents_without_identities.holders.operators
+    assert third.identity.operator in first.credentials.keys_and_settings.holders.operators

@@ -16,7 +16,7 @@ from keystead.core.protocols import authentication
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.authenticator import AUTHENTIC_VERDICT, Authenticator
 from keystead.services.authentication.changes import lock_for_change
-from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
+from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.server import ClientConnection
 from tests.simulators.identity_trail import make_memory_trail
@@ -51,14 +51,16 @@ class Service:
     def __init__(self, users):
         self.disk = WatchedDisk()
         self.command = CredentialStore(self.disk, RANDOMNESS)
-        self.root = self.command.create_root(ACCOUNT)
+        self.root = self.command.create_root_user(ACCOUNT)
         keys = [LongTermKey(f"AKIA{number:016}", b"secret") for number in range(users)]
         identities = [Identity(f"{IAM}user/user{n}", f"AIDA{n:A>17}", keys=(key,)) for n, key in enumerate(keys)]
         self.command.replace_identities((*self.command.identities, *identities))
-        role = Identity(f"{IAM}role/app", "AROAAPP", trust=prepare_trust_policy(TRUST, self.command.index.names))
+        role = Identity(
+            f"{IAM}role/app", "AROAAPP", trust=prepare_trust_policy(TRUST, self.command.identity_index.names)
+        )
         self.command.replace_identities((*self.command.identities, role))
         self.user = keys[0].id, "secret"
-        cache = SnapshotCache()
+        cache = IdentityStoreCache()
         self.credentials = CredentialStore(self.disk, RANDOMNESS, cache, self.disk.read_stamp)
         self.authenticator = Authenticator(self.credentials, frozenset({REGION}), RANDOMNESS)
         self.requests = IdentityRequestHandler(
@@ -149,9 +151,9 @@ def test_a_change_runs_no_python_code_for_unchanged_users():
 def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
     service, front_end = Service(1), make_person("front end", Permission.SERVE)
     old, now = make_signed_request(Credentials(*service.root))
-    new, _ = make_signed_request(Credentials(*service.command.create_root(ACCOUNT)))
+    new, _ = make_signed_request(Credentials(*service.command.create_root_user(ACCOUNT)))
     state = SimpleNamespace(find_operator=lambda _id: front_end.operator)
-    vouching = SimpleNamespace(get_proof_keys=make_proof_keys, get_session_tokens=tuple)
+    vouching = SimpleNamespace(get_mac_keys_by_region=make_proof_keys, get_session_tokens=tuple)
     parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), RANDOMNESS]
     connection = ClientConnection(*parts)
 

@@ -47,11 +47,11 @@ class Service:
         randomness = SeededRandomness(7, "storage")
         self.level = MAX_SUPPORTED_FORMAT_LEVEL
         self.credentials = CredentialStore(MemoryDisk(randomness), randomness)
-        self.callers = {one: Credentials(*self.credentials.create_root(one)) for one in (OWNER, STRANGER)}
+        self.callers = {one: Credentials(*self.credentials.create_root_user(one)) for one in (OWNER, STRANGER)}
         self.authorizer = StorageAuthorizer(
             self.credentials,
             SignatureVerifier(self.credentials),
-            lambda: self.credentials.contents_without_identities.bucket_keys,
+            lambda: self.credentials.keys_and_settings.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
             format_level=lambda: self.level,
@@ -238,7 +238,7 @@ def test_the_default_key_is_created_on_behalf_of_its_owner(service):
         OWNER,
     )
     assert json.loads(request.body)["KeyId"] == "aws/s3"
-    assert claims.is_made_via_service
+    assert claims.is_request_on_callers_behalf
 
 
 def make_policy(action, resource, effect="Allow", **more):
@@ -367,7 +367,7 @@ def test_a_new_bucket_is_authorized_for_the_region_where_it_is_created(service):
     made = service.expect_allowed("PUT", "/new", body=body, record=b"")
     assert (
         made.content
-        == decrypt_bucket_record(made.record, "new", service.credentials.contents_without_identities.bucket_keys).region
+        == decrypt_bucket_record(made.record, "new", service.credentials.keys_and_settings.bucket_keys).region
         == "eu-west-1"
     )
     here = {"StringEquals": {"aws:RequestedRegion": REGION}}

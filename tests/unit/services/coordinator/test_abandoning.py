@@ -9,7 +9,7 @@ from keystead.core.domain.change_request import AbandonPendingDomainToken, AddDo
 from keystead.core.domain.installation import SubmissionDecision, TokenInstallationStage
 from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.errors import InstallationDenied, StateMismatch
-from keystead.transport.clients.coordinator_client import abandon_installation
+from keystead.transport.clients.coordinator_client import abandon_pending_domain_token
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ModuleDomain
@@ -42,7 +42,7 @@ def make_abandon_request(world: CoordinationWorld, request: InstallDomainTokenRe
 async def request_abandonment(world: CoordinationWorld, approved: bytes) -> int:
     """Ask the coordinator to abandon the token in flight."""
     version: int = await world.operator.start(
-        abandon_installation(world.network.make_node(world.operator), "coordinator", approved)
+        abandon_pending_domain_token(world.network.make_node(world.operator), "coordinator", approved)
     )
     return version
 

@@ -8,7 +8,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.module_session.messages import ReadAlarm, Request, Response, TamperAlarmResponse
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import DomainId, ModuleId
-from keystead.services.coordinator.monitoring import TamperAlarmMonitor, TamperNotice
+from keystead.services.coordinator.monitoring import TamperAlarmMonitor, TamperedKeyNotice
 from tests.simulators.loop import simulate
 
 MEMBER = ModuleId(bytes(16))
@@ -33,10 +33,10 @@ class NotificationRecorder:
     """Records notices and figures."""
 
     def __init__(self) -> None:
-        self.notices: list[TamperNotice] = []
+        self.notices: list[TamperedKeyNotice] = []
         self.measured: list[tuple[str, int]] = []
 
-    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
+    def set_rejected_request_count(self, member: str, refused: int) -> None:
         """Record the number."""
         self.measured.append((member, refused))
 
@@ -90,5 +90,5 @@ def test_a_module_that_is_not_a_member_is_reported_by_id() -> None:
     """It has no name and no metrics."""
     notified = collect_notifications(make_alarm(1, module=ModuleId(bytes([7]) * 16)))
     (notice,) = notified.notices
-    assert notice == TamperNotice("records_altered", "", "07" * 16, 1, "the metadata record does not open")
+    assert notice == TamperedKeyNotice("records_altered", "", "07" * 16, 1, "the metadata record does not open")
     assert notified.measured == []

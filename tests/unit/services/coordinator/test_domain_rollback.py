@@ -33,10 +33,10 @@ def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
     documents = DomainDirectory(make_disk_with_genesis(domain), domain.state.domain_id)
 
     async def script(database):
-        assert await domain_rollback.is_operator_listed(operator, documents, database)
+        assert await domain_rollback.is_operator_in_domain(operator, documents, database)
         domain.change(RemoveOperator(operator))
         await store_installed(database, domain.state.version, domain.tokens[-1])
-        assert not await domain_rollback.is_operator_listed(operator, documents, database)
+        assert not await domain_rollback.is_operator_in_domain(operator, documents, database)
 
     run_on_database(tmp_path, script)
 

@@ -12,9 +12,9 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, AddOperator
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.format_level import (
-    CLIENT_NONCE_RANDOM_PART_BYTES,
     MAX_SUPPORTED_FORMAT_LEVEL,
-    build_nonce_advertising_formats,
+    RANDOM_BYTES_IN_CONNECTION_NONCE,
+    build_nonce_with_format_level,
 )
 from keystead.core.ports import Buffer
 from keystead.core.protocols.coordination import AbandonDomainTokenRequest, sign_request_to_install_token
@@ -155,7 +155,7 @@ def test_an_older_front_end_prevents_raising_the_level() -> None:
         earlier, later = world.hosts[0].connect_operator(), world.hosts[1].connect_operator()
         earlier.attach(session, randomness.generate_bytes(16))
         later.attach(
-            session, build_nonce_advertising_formats(randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES))
+            session, build_nonce_with_format_level(randomness.generate_bytes(RANDOM_BYTES_IN_CONNECTION_NONCE))
         )
         with pytest.raises(ProcessesTooOld, match="front-end"):
             await upgrade.raise_level()

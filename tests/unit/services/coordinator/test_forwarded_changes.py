@@ -35,8 +35,8 @@ class Module:
         if not self.changes:
             raise PeerUnavailable("away")
         found = tuple(self.changes[request.after : request.after + 2])
-        answer = messages.ForwardedKeyChangesResponse(found, request.after + len(found))
-        signed = messages.encode_changes_for_signing(bytes(16), request.after, answer)
+        answer = messages.QueuedKeyChangesResponse(found, request.after + len(found))
+        signed = messages.encode_key_changes_for_signing(bytes(16), request.after, answer)
         return replace(answer, signature=self.signing.sign_ed25519(DomainSeparationLabel.FORWARDED_CHANGES, signed))
 
 

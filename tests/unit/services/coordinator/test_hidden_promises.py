@@ -3,9 +3,9 @@
 import asyncio
 
 from keystead.core.domain.change_request import AbandonPendingDomainToken, AddDomainKey
-from keystead.core.protocols.module_session.messages import InstallPromiseResponse, PromiseSuccessor
+from keystead.core.protocols.module_session.messages import PromiseSuccessor, PromiseToInstallResponse
 from keystead.primitives.digest import sha256
-from keystead.transport.clients.coordinator_client import abandon_installation
+from keystead.transport.clients.coordinator_client import abandon_pending_domain_token
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 
 TIMEOUT_SECONDS = 60.0
@@ -16,7 +16,7 @@ def make_hidden_token(world: CoordinationWorld, *numbers: int) -> bytes:
     """Return a token that these modules promised, and that exists nowhere else."""
     token = world.domain.propose(AddDomainKey())
     for number in numbers:
-        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), InstallPromiseResponse)
+        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), PromiseToInstallResponse)
     return token
 
 
@@ -38,7 +38,9 @@ def test_a_token_that_only_modules_know_is_installed() -> None:
 async def abandon_pending_token(world: CoordinationWorld, token: bytes) -> None:
     """Have a quorum abandon the token in flight."""
     approved = world.domain.make_approved_request(AbandonPendingDomainToken(sha256(token), ()))
-    await world.operator.start(abandon_installation(world.network.make_node(world.operator), "coordinator", approved))
+    await world.operator.start(
+        abandon_pending_domain_token(world.network.make_node(world.operator), "coordinator", approved)
+    )
 
 
 def test_a_quorum_resolves_promises_of_two_hidden_tokens() -> None:

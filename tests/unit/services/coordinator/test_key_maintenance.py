@@ -13,11 +13,11 @@ from keystead.core.keys.metadata import KeyVersion, decode_metadata
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.protocols.module_session.messages import (
     AttestDue,
+    DomainTokenInstalledResponse,
     EndDue,
     ErrorResponse,
-    ExpiryStatementsResponse,
     Ingest,
-    InstallationResponse,
+    KeysDueForDeletionResponse,
     Request,
     Response,
     RotateDue,
@@ -107,14 +107,14 @@ class World:
     async def list_versions(self, key: KeyId) -> tuple[KeyVersion, ...]:
         """Return the versions of a key."""
         return decode_metadata(
-            self.domain.hosts[0].module.vault.open_metadata((await self.read_record(key)).head)
+            self.domain.hosts[0].module.vault.decrypt_metadata((await self.read_record(key)).head)
         ).versions
 
     async def is_deleted(self, key: KeyId) -> bool:
         """Whether the key was deleted."""
         return bool(
             decode_metadata(
-                self.domain.hosts[0].module.vault.open_metadata((await self.read_record(key)).head)
+                self.domain.hosts[0].module.vault.decrypt_metadata((await self.read_record(key)).head)
             ).shredded
         )
 
@@ -176,7 +176,7 @@ def test_a_removed_module_does_not_block_deletions() -> None:
         leaving = world.domain.hosts.pop()
         token = world.domain.propose(RemoveMember(leaving.member.id))
         assert isinstance(
-            leaving.call(Ingest(token, world.domain.collect_install_promises(token))), InstallationResponse
+            leaving.call(Ingest(token, world.domain.collect_install_promises(token))), DomainTokenInstalledResponse
         )
         world.domain.install(token)
         world.modules.reverse()
@@ -265,14 +265,14 @@ class FixedResponseConnection:
 
 
 @pytest.mark.parametrize("asked", [AttestDue, RotateDue])
-@pytest.mark.parametrize("answer", [ScheduledRotationResponse(()), ExpiryStatementsResponse(())])
+@pytest.mark.parametrize("answer", [ScheduledRotationResponse(()), KeysDueForDeletionResponse(())])
 def test_an_unexpected_response_is_rejected(asked: type[Request], answer: Response) -> None:
     """It has another type, or a wrong number of results."""
 
     async def scenario() -> None:
         world = await World().allow_writes()
         await world.create_key(scheduled=False)
-        module = FixedResponseConnection({AttestDue: ExpiryStatementsResponse((b"",)), asked: answer})
+        module = FixedResponseConnection({AttestDue: KeysDueForDeletionResponse((b"",)), asked: answer})
         with pytest.raises(FormatError, match="unexpected response"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 

@@ -11,7 +11,12 @@ from keystead.errors import OperatorError
 from keystead.identifiers import DomainId, ModuleId
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.installation.delay_monitor import detect_overdue_domain_change
-from keystead.services.coordinator.monitoring import DomainMetrics, TamperNotice, create_webhooks, publish_notice
+from keystead.services.coordinator.monitoring import (
+    DomainMetrics,
+    TamperedKeyNotice,
+    create_webhooks,
+    log_and_post_to_webhooks,
+)
 
 MEMBERS = (
     ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True),
@@ -26,7 +31,7 @@ def test_metrics_show_the_installed_version_and_pending_members() -> None:
     metrics = DomainMetrics()
     assert not read_samples(metrics)
     metrics.observe(STATUS, detect_overdue_domain_change(STATUS, 1, 0))
-    metrics.set_tamper_rejection_count("module-1", 2)
+    metrics.set_rejected_request_count("module-1", 2)
     assert read_samples(metrics) == {
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 4,
@@ -59,8 +64,8 @@ def test_a_notification_is_logged_and_posted() -> None:
     logged: list[tuple[str, dict[str, object]]] = []
     posted: list[bytes] = []
     webhook: Any = SimpleNamespace(send=posted.append)
-    notice = TamperNotice("records_altered", "module-1", "00" * 16, 2, "the metadata record does not open")
-    publish_notice(notice, lambda event, **fields: logged.append((event, fields)), [webhook, webhook])
+    notice = TamperedKeyNotice("records_altered", "module-1", "00" * 16, 2, "the metadata record does not open")
+    log_and_post_to_webhooks(notice, lambda event, **fields: logged.append((event, fields)), [webhook, webhook])
     ((event, fields),) = logged
     assert [msgspec.json.decode(one) for one in posted] == [{"event": event, **fields}] * 2
     assert (event, fields["refused"]) == ("records_altered", 2)

@@ -138,13 +138,13 @@ def join(domain: DeviceDomain, newcomer: DeviceHost) -> None:
             if version
             else messages.AdoptGenesis(domain.genesis)
         )
-        assert isinstance(newcomer.call(delivery), messages.InstallationResponse)
+        assert isinstance(newcomer.call(delivery), messages.DomainTokenInstalledResponse)
     domain.change(AddMember(newcomer.member))
     joined = newcomer.call(messages.Ingest(domain.tokens[-1], domain.promised[-1]))
-    assert isinstance(joined, messages.InstallationResponse)
+    assert isinstance(joined, messages.DomainTokenInstalledResponse)
     exported = domain.hosts[0].call(messages.ExportRandomKey(joined.statement))
-    assert isinstance(exported, messages.ExportedTokenKeyResponse), exported
-    assert isinstance(newcomer.call(messages.ImportRandomKey(exported.sealed)), messages.InstallationResponse)
+    assert isinstance(exported, messages.KeyForDomainTokenResponse), exported
+    assert isinstance(newcomer.call(messages.ImportRandomKey(exported.sealed)), messages.DomainTokenInstalledResponse)
     domain.hosts.append(newcomer)
 
 
@@ -206,7 +206,7 @@ def test_without_its_device_a_module_leaves_the_service_and_returns(domain: Devi
     assert "MechanismInvalid" in module.device_problem
     assert not module.is_in_service
     with pytest.raises(DeviceUnavailable):
-        module.require_in_service()
+        module.require_ready_to_serve()
     module.probe_device()
     assert not module.is_in_service
     module.probe_device()
@@ -372,7 +372,7 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
     work = pack_requests_into_frame(
         [(newcomer.make_work_item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)]
     )
-    refused = newcomer.peer.exchange(newcomer.peer.connection.seal(encode_request_frame(work)))
+    refused = newcomer.peer.exchange(newcomer.peer.connection.seal_request(encode_request_frame(work)))
     assert isinstance(refused, messages.ErrorResponse)
     assert isinstance(refused.to_exception(), NotInDevice)
     assert domain.hosts[2].module.is_in_service

@@ -15,7 +15,7 @@ from keystead.services.device.pin import PinFile
 from keystead.services.device.token import BUSY_RETRY_DELAYS_SECONDS, Pkcs11Token
 from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.state.device_slot import RootSecretsInHsm
-from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
+from keystead.services.security_module.state.module_file import FILE_NAME, EncryptedStateFile
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import DirectDevice
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -63,19 +63,19 @@ def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path:
     """The device has deleted its root secret. Until then the file opens after each restart."""
     disk = MemoryDisk(RANDOMNESS)
     device = DirectDevice(make_token_keys(hsm, tmp_path))
-    file = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
+    file = EncryptedStateFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
     file.save(CONTENT)
     old = disk.read(FILE_NAME)
     assert old is not None
     device.close()
-    opened = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS).read()
+    opened = EncryptedStateFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS).read()
     assert opened is not None
     assert bytes(opened.view) == CONTENT
     file.save_under_new_root_secret(CONTENT)
     assert RootSecretsInHsm(Hsm(device)).load_secrets().keys() == {2}
     disk.write(FILE_NAME, old)
     with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
-        ModuleFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
+        EncryptedStateFile(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS)
 
 
 def test_a_root_secret_cannot_be_read(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -185,7 +185,7 @@ def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_pat
     """A renewal is refused as a whole, and succeeds later."""
     disk = MemoryDisk(RANDOMNESS)
     slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "away"))))
-    file = ModuleFile(slot, disk, RANDOMNESS)
+    file = EncryptedStateFile(slot, disk, RANDOMNESS)
     file.save(CONTENT)
     before = disk.snapshot()
     hsm.fail("C_SignInit", REFUSED)
@@ -201,7 +201,7 @@ def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path:
     """The next generation is deleted again."""
     disk = MemoryDisk(RANDOMNESS)
     slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "full"))))
-    file = ModuleFile(slot, disk, RANDOMNESS)
+    file = EncryptedStateFile(slot, disk, RANDOMNESS)
     file.save(CONTENT)
     disk.writes_until_full = 0
     with pytest.raises(NotKept):
@@ -212,13 +212,13 @@ def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path:
 def test_a_failed_deletion_is_retried_later(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Until then the module signs no receipt of shredding."""
     slot = RootSecretsInHsm(Hsm(DirectDevice(make_token_keys(hsm, tmp_path, "late"))))
-    file = ModuleFile(slot, MemoryDisk(RANDOMNESS), RANDOMNESS)
+    file = EncryptedStateFile(slot, MemoryDisk(RANDOMNESS), RANDOMNESS)
     file.save(CONTENT)
     hsm.fail("C_DestroyObject", REFUSED, 2)
     file.save_under_new_root_secret(CONTENT)
     assert slot.load_secrets().keys() == {1, 2}
-    assert not file.is_erasure_complete
-    assert file.is_erasure_complete
+    assert not file.are_old_secrets_erased
+    assert file.are_old_secrets_erased
     assert slot.load_secrets().keys() == {2}
 
 

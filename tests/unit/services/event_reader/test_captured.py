@@ -8,7 +8,7 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, HEAD_OF_EMPTY_HASH_CHAIN, AccountRecords
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, HEAD_OF_EMPTY_HASH_CHAIN, AuditRecordsForAccount
 from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS
 from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.protocols.event_lookup import (
@@ -63,7 +63,7 @@ def read(lookup: EventLookupHost, permit: bytes) -> tuple[AuditTrailEvents, ...]
     return RESPONSE_CODEC.decode(asyncio.run(lookup.reader.handle_request(permit)))
 
 
-def decode_records(found: tuple[AuditTrailEvents, ...]) -> list[AccountRecords]:
+def decode_records(found: tuple[AuditTrailEvents, ...]) -> list[AuditRecordsForAccount]:
     """Return everything that an answer has."""
     return [ACCOUNT_RECORDS_CODEC.decode(encoded) for trail in found for encoded in trail.uses]
 

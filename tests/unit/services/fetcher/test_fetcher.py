@@ -14,7 +14,7 @@ import pytest
 from keystead.bootstrap import fetcher
 from keystead.errors import FormatError, OperatorError, PeerUnavailable
 from keystead.services.fetcher.issuers import IssuerClient
-from keystead.services.fetcher.server import KeySetServer
+from keystead.services.fetcher.server import JwksDownloadServer
 from keystead.transport.clients.fetcher_client import fetch_key_set
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
@@ -89,20 +89,20 @@ def test_the_authentication_service_gets_keys_or_the_reason(
 ) -> None:
     """The reason is in the monitoring report until the next attempt, or until nobody needs the keys any more."""
     clock, told = SettableClock(), list[str]()
-    fetching = KeySetServer(issuers.fetch_key_set, told.append, clock)
+    fetching = JwksDownloadServer(issuers.fetch_key_set, told.append, clock)
     address = f"unix:{tmp_path / 'socket'}"
 
     async def script() -> None:
         listener = await UnixNetwork().listen(address, lambda: RequestConnection(fetching.handle_request, print))
         try:
             assert json.loads(await fetch_key_set(UnixNetwork(), address, provider.url)) == make_key_set()
-            assert fetching.problem == ""
+            assert fetching.recent_failures == ""
             for issuer in ("https://b.example", "https://a.example"):
                 with pytest.raises(PeerUnavailable, match="may not contact"):
                     await fetch_key_set(UnixNetwork(), address, issuer)
-            assert "a.example" in fetching.problem
+            assert "a.example" in fetching.recent_failures
             clock.time += 120_000
-            assert fetching.problem == ""
+            assert fetching.recent_failures == ""
             with pytest.raises(FormatError):
                 await fetching.handle_request(b"")
         finally:

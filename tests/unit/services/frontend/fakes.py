@@ -19,7 +19,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region, root_arn
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.ports import StandbyDatabases
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.application import KmsApplication
@@ -204,7 +204,7 @@ class FrontEnd:
         cache = RecordsCache(self.repository, self.clock, CacheVersionTable(randomness), self.standbys)
         modules = KeyStoreRelay(self.modules, NoKeyStores())
         admission = AdmissionController(self.clock, self.rates)
-        locator = RecordLocator(self.repository, cache)
+        locator = KeyRecordLoader(self.repository, cache)
         execution = RequestExecutor(locator, cache, modules, self.repository, admission, randomness)
         health = HealthCheck(
             [self.is_module_responding], self.authentication.is_available, [self.repository], self.clock

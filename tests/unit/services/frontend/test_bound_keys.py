@@ -3,14 +3,14 @@
 import asyncio
 
 from keystead.core.protocols.key_store_requests import (
-    BACKING_KEY_MAPPINGS_CODEC,
+    KEYS_TO_RECONCILE_CODEC,
     BackingKeyMapping,
     KeyStoreResponse,
     sign_response,
 )
 from keystead.core.protocols.module_session import messages
 from keystead.errors import PeerUnavailable
-from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, KeyStateReporter
+from keystead.services.frontend.bound_keys import KEY_STATE_REPORT_INTERVAL_SECONDS, KeyStateReporter
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -29,13 +29,13 @@ class KeyStoreService:
         """Take down what a module is asked, in its place."""
         assert isinstance(request, messages.ReportBoundKeys)
         self.told.append(request.keys)
-        return messages.KeyStoreKeyStatesResponse(b"order")
+        return messages.KmsKeyStatusesResponse(b"order")
 
     async def send_request(self, request: bytes) -> bytes:
         """Ask for keys."""
         if self.down:
             raise PeerUnavailable("the key store service is down")
-        answer = KeyStoreResponse(request=request, content=BACKING_KEY_MAPPINGS_CODEC.encode(self.wanted))
+        answer = KeyStoreResponse(request=request, content=KEYS_TO_RECONCILE_CODEC.encode(self.wanted))
         return sign_response(answer, make_person("key stores").key.sign_ed25519)
 
 
@@ -57,11 +57,11 @@ def test_the_key_store_service_gets_the_records_from_the_repository() -> None:
         await repository.allow_writes(domain.state.newest_key_id, 1)
         await repository.apply(created)
         telling = asyncio.create_task(KeyStateReporter(repository, service, service, reports.append).run())
-        await asyncio.sleep(2.5 * PAGE_INTERVAL_SECONDS)
+        await asyncio.sleep(2.5 * KEY_STATE_REPORT_INTERVAL_SECONDS)
         service.down = True
-        await asyncio.sleep(3 * PAGE_INTERVAL_SECONDS)
+        await asyncio.sleep(3 * KEY_STATE_REPORT_INTERVAL_SECONDS)
         service.down = False
-        await asyncio.sleep(2 * PAGE_INTERVAL_SECONDS)
+        await asyncio.sleep(2 * KEY_STATE_REPORT_INTERVAL_SECONDS)
         telling.cancel()
 
     simulate(story, 1)

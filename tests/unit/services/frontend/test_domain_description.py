@@ -25,7 +25,7 @@ from keystead.key_requests.execution import ExecutedRequest
 from keystead.persistence.domain_progress import SqlDomainStatusReader
 from keystead.persistence.domain_tokens import SqlTokenRepository
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_writer import SqlDomainKeyWriteControl
+from keystead.persistence.key_writer import SqlWriteFenceForDomainKeys
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
@@ -165,7 +165,7 @@ def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, r
     async def scenario():
         async with open_repository_with_genesis(repository, domain) as stored:
             await accept(SqlTokenRepository(stored), b"damaged", 2, domain.hash)
-            await SqlDomainKeyWriteControl(stored).allow_writes(domain.state.newest_key_id, 0)
+            await SqlWriteFenceForDomainKeys(stored).allow_writes(domain.state.newest_key_id, 0)
             rotation = Rotation(
                 number=1, cause=RotationCause.AGE, begun=0, old=(domain.state.newest_key_id,), paused=True
             )

@@ -9,10 +9,10 @@ from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.module_session.messages import (
     ApplyReplicationResponse,
     PendingReplicationResponse,
+    ReplicationMessagesResponse,
     Request,
     Response,
     WriteReplication,
-    WriteReplicationResponse,
 )
 from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import Region
@@ -79,7 +79,7 @@ class CompromisedModules:
         self.asked += 1
         assert self.asked < 10 * MAX_REPLICATION_ROUNDS**2, "it goes on for ever"
         return (
-            WriteReplicationResponse(None, {self.reader: b"a letter"})
+            ReplicationMessagesResponse(None, {self.reader: b"a letter"})
             if isinstance(request, WriteReplication)
             else self.answer
         )

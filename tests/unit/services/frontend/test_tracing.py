@@ -36,10 +36,7 @@ def make_application_factory(front_end: FrontEnd) -> Callable[[Callable[[Any], A
     parts = vars(front_end.application)
 
     def make(wrap: Callable[[Any], Any]) -> KmsApplication:
-        executions = {
-            region: execution.copy_with_decorated_dependencies(wrap)
-            for region, execution in parts["_executors"].items()
-        }
+        executions = {region: execution.copy_with_tracing(wrap) for region, execution in parts["_executors"].items()}
         others = [parts[name] for name in ("_health_check", "_request_ids", "_report")]
         return KmsApplication(wrap(parts["_authentication"]), parts["_admission"], executions, *others)
 

@@ -10,7 +10,7 @@ from keystead.core.domain.state import Permission
 from keystead.core.protocols.authentication import IdentityResponse
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.services.authentication.server import ClientConnection
-from keystead.services.identity.application import HTTP_REJECTIONS, IdentityApplication
+from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, IdentityApplication
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import Rejection
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -145,9 +145,9 @@ def test_the_health_check_reports_what_is_missing():
 
 def test_malformed_http_gets_an_xml_error():
     """Clients could not read JSON here."""
-    assert HTTP_REJECTIONS.keys() == set(Rejection)
-    assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in HTTP_REJECTIONS[Rejection.TOO_BUSY]
-    assert b"<Type>Sender</Type><Code>RequestTimeout</Code>" in HTTP_REJECTIONS[Rejection.TOO_SLOW]
+    assert RESPONSES_TO_INVALID_HTTP.keys() == set(Rejection)
+    assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in RESPONSES_TO_INVALID_HTTP[Rejection.TOO_BUSY]
+    assert b"<Type>Sender</Type><Code>RequestTimeout</Code>" in RESPONSES_TO_INVALID_HTTP[Rejection.TOO_SLOW]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from msgspec import structs
 
 from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import ServiceError
 from keystead.services.key_stores.hsm import ClusterConfig, HsmBackend
 from tests.simulators.soft_hsm import PASSWORD, UnreliableHsm, make_tokens
@@ -189,7 +189,7 @@ def test_an_unspecific_hsm_error_does_not_make_a_ciphertext_invalid(hsm: Hsm) ->
 @pytest.mark.parametrize("value", [CKR_GENERAL_ERROR, 0x40, 0x41], ids=["any", "ENCRYPTED_DATA_INVALID", "LEN_RANGE"])
 def test_an_altered_ciphertext_is_invalid(hsm: Hsm, value: int) -> None:
     """Whichever return value the library uses for it, and without losing the session."""
-    parts = KeyStoreEncryptionLayer.decode(hsm.encrypt())
+    parts = CiphertextFromKeyStore.decode(hsm.encrypt())
     if value != CKR_GENERAL_ERROR:
         hsm.faults.fail("C_Decrypt", value)
     for changed in (
@@ -246,7 +246,7 @@ def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(pkcs11_library: 
     hsm.connect()
     sealed = [hsm.encrypt() for _ in range(2)]
     assert [hsm.decrypt(one) for one in sealed] == [MESSAGE] * 2
-    assert len({KeyStoreEncryptionLayer.decode(one).vector for one in sealed}) == 2
+    assert len({CiphertextFromKeyStore.decode(one).vector for one in sealed}) == 2
     hsm.close()
 
 

@@ -16,7 +16,7 @@ from msgspec import structs
 
 from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.tokens.ciphertext_blob import KeyStoreEncryptionLayer
+from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.primitives.digest import sha256
 from keystead.services.key_stores.proxy import XksBackend
 from keystead.transport.http.client import DEFAULT_MAX_RESPONSE_BYTES
@@ -315,7 +315,7 @@ def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> 
 
 def test_the_outer_layer_has_the_parts_of_the_response(proxy: Proxy) -> None:
     """Including the metadata, which Decrypt sends back."""
-    parts = KeyStoreEncryptionLayer.decode(encrypt_at_proxy(make_proxy_client(proxy)))
+    parts = CiphertextFromKeyStore.decode(encrypt_at_proxy(make_proxy_client(proxy)))
     assert (len(parts.vector), len(parts.tag), len(parts.ciphertext)) == (12, 16, len(INNER_CIPHERTEXT))
     assert parts.metadata == b"version=1"
 

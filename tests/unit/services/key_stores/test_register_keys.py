@@ -15,8 +15,8 @@ from keystead.identifiers import AccountId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
-from keystead.services.key_stores.sharing import open_shared_registry, update_local_registry_from_database
-from keystead.transport.clients.registry_keys_client import RegistryEncryptionKeyFetcher
+from keystead.services.key_stores.sharing import load_shared_key_store_registry, update_local_registry_from_database
+from keystead.transport.clients.registry_keys_client import KeyFetcherForKeyStoreRegistry
 from tests.simulators.parties import make_person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS, Database, Domain, Host, Wire
@@ -37,7 +37,7 @@ class Service:
     """The key store service of a host. ``versed`` is False for one of version 0.2, which has a key of its own."""
 
     def __init__(self, host, database, *, versed=True):
-        self.client = RegistryEncryptionKeyFetcher(
+        self.client = KeyFetcherForKeyStoreRegistry(
             host.wire, host.name, host.key_stores, lambda: host.domain.state, SEEDED_RANDOMNESS
         )
         self.database = database
@@ -51,7 +51,7 @@ class Service:
 
     async def start(self):
         """Return the register that it works with once it has the lease."""
-        register = await open_shared_registry(self.disk, self.database, self.fetch_keys, SEEDED_RANDOMNESS)
+        register = await load_shared_key_store_registry(self.disk, self.database, self.fetch_keys, SEEDED_RANDOMNESS)
         await self.poll_keys(register)
         return register
 
@@ -275,7 +275,7 @@ def test_nobody_else_gets_the_keys():
     hosts = Hosts()
 
     def is_refused(key):
-        client = RegistryEncryptionKeyFetcher(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
+        client = KeyFetcherForKeyStoreRegistry(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
         with pytest.raises(PeerUnavailable):
             asyncio.run(client.fetch_keys())
 

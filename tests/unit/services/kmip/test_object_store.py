@@ -37,7 +37,7 @@ from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.identifiers import KeyId
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
-from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.kmip.object_store import (
     MAX_WAIT_PER_REQUEST_SECONDS,
@@ -95,7 +95,7 @@ class Installation:
         this: Any = self
         self.admission = AdmissionController(clock)
         self.executor = RequestExecutor(
-            RecordLocator(self.repository, cache), cache, KeyStoreRelay(this, this), this, self.admission, randomness
+            KeyRecordLoader(self.repository, cache), cache, KeyStoreRelay(this, this), this, self.admission, randomness
         )
         self.store = KmipObjectStore(this, self.executor, REGION, dict.fromkeys(REQUEST_QUOTAS, float("inf")), clock)
 

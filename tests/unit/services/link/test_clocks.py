@@ -35,7 +35,7 @@ class FrontEnd:
 
     async def start(self) -> None:
         """Compare clocks from now on."""
-        self._listener = await UnixNetwork().listen(self._own_link, self._host.readiness.accept)
+        self._listener = await UnixNetwork().listen(self._own_link, self._host.readiness.accept_front_end_connection)
         self._task = asyncio.create_task(self.clocks.run(self._is_ready, lambda: self.certificate_expires))
 
     async def stop(self) -> None:

@@ -9,7 +9,7 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.links import (
     MAX_HOSTS,
     MESSAGE_CODEC,
-    MIN_FORMAT_LEVEL_FOR_DISCOVERY,
+    MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY,
     HostAddress,
     HostList,
 )
@@ -31,10 +31,10 @@ def test_a_host_knows_its_own_address_best() -> None:
     """Others tell what they know of it, which may be old."""
     known = KnownHosts({"host-b": B})
     known.own = A
-    known.merge_announcement("host-c", HostList(C, (("host-b", MOVED_ADDRESS),)))
+    known.merge_addresses_from_peer("host-c", HostList(C, (("host-b", MOVED_ADDRESS),)))
     assert known.select_hosts_in_domain(is_always_listed) == {"host-b": B, "host-c": C}
-    known.merge_announcement("host-b", HostList(MOVED_ADDRESS, ()))
-    assert known.build_announcement() == HostList(A, (("host-b", MOVED_ADDRESS), ("host-c", C)))
+    known.merge_addresses_from_peer("host-b", HostList(MOVED_ADDRESS, ()))
+    assert known.list_addresses_for_peers() == HostList(A, (("host-b", MOVED_ADDRESS), ("host-c", C)))
 
 
 def test_an_operator_corrects_an_address() -> None:
@@ -56,10 +56,10 @@ def test_the_configured_address_applies_until_the_host_announces_its_own() -> No
     """A captured link may have told a false address before the host joined."""
     known = KnownHosts({})
     known.merge_configured_addresses({"host-b": B})
-    known.merge_announcement("host-b", HostList(B, (("host-c", MOVED_ADDRESS), ("host-d", MOVED_ADDRESS))))
+    known.merge_addresses_from_peer("host-b", HostList(B, (("host-c", MOVED_ADDRESS), ("host-d", MOVED_ADDRESS))))
     known.merge_configured_addresses({"host-b": B, "host-c": C})
     assert known.select_hosts_in_domain(is_always_listed) == {"host-b": B, "host-c": C, "host-d": MOVED_ADDRESS}
-    known.merge_announcement("host-d", HostList(A, ()))
+    known.merge_addresses_from_peer("host-d", HostList(A, ()))
     known.merge_configured_addresses({"host-b": B, "host-c": C, "host-d": MOVED_ADDRESS})
     assert known.select_hosts_in_domain(is_always_listed)["host-d"] == A
 
@@ -67,13 +67,13 @@ def test_the_configured_address_applies_until_the_host_announces_its_own() -> No
 def test_invented_hosts_do_not_displace_hosts_of_the_domain() -> None:
     """A captured link can tell as many names as a message has."""
     known = KnownHosts({"host-b": B})
-    known.merge_announcement(
+    known.merge_addresses_from_peer(
         "host-b", HostList(B, tuple((f"a-{number}", MOVED_ADDRESS) for number in range(MAX_HOSTS)))
     )
     known.select_hosts_in_domain({"host-b", "host-c"}.__contains__)
-    known.merge_announcement("host-d", HostList(A, (("host-c", C),)))
+    known.merge_addresses_from_peer("host-d", HostList(A, (("host-c", C),)))
     assert known.select_hosts_in_domain({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
-    told = known.build_announcement().others
+    told = known.list_addresses_for_peers().others
     assert told[:2] == (("host-b", B), ("host-c", C))
     assert len(told) == MAX_HOSTS
 
@@ -93,7 +93,7 @@ def test_a_link_cannot_announce_an_unusable_address(told: HostAddress) -> None:
         MESSAGE_CODEC.decode(MESSAGE_CODEC.encode(HostList(told, ())))
     known = KnownHosts({"host-b": told, "host-c": C})
     known.own = told
-    assert known.build_announcement() == HostList(None, (("host-c", C),))
+    assert known.list_addresses_for_peers() == HostList(None, (("host-c", C),))
 
 
 class AttentiveHosts(KnownHosts):
@@ -103,9 +103,9 @@ class AttentiveHosts(KnownHosts):
         super().__init__({})
         self.heard = asyncio.Queue[str]()
 
-    def merge_announcement(self, sender: str, announcement: HostList) -> None:
+    def merge_addresses_from_peer(self, sender: str, announcement: HostList) -> None:
         """Queue the names."""
-        super().merge_announcement(sender, announcement)
+        super().merge_addresses_from_peer(sender, announcement)
         for name, _ in announcement.others:
             self.heard.put_nowait(name)
 
@@ -125,7 +125,7 @@ def test_a_host_announces_its_peers_to_each_other(tmp_path: Path) -> None:
         for host, own, told in zip(hosts, (A, B, C), known, strict=True):
             told.own = own
             host.documents.hosts = told
-            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_DISCOVERY)
+            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
         await known[0].wait_for_host("host-c")
@@ -145,7 +145,7 @@ def test_older_links_get_no_announcements(tmp_path: Path) -> None:
         first, second = (Host(domain, name, tmp_path) for name in ("host-a", "host-b"))
         for host, own in ((first, A), (second, B)):
             host.documents.hosts.own = own
-            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_DISCOVERY - 1)
+            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY - 1)
         first.exchange_documents(second)
         domain.change(AddDomainKey())
         domain.publish(second.disk)

@@ -20,7 +20,7 @@ from keystead.persistence.domain_directory import DomainTokenFiles
 from keystead.primitives import operator_certificates
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link import server, trust
-from keystead.services.link.forwarding import LINGER_SECONDS, TunnelEndpoint, enable_dead_peer_detection
+from keystead.services.link.forwarding import FLUSH_ON_CLOSE_TIMEOUT_SECONDS, TunnelEndpoint, enable_dead_peer_detection
 from keystead.services.link.peers import Peer, PeerAddress, PeerRegistry
 from keystead.transport.unix import BoundSocket
 from tests.certificates import create_localhost_certificate
@@ -297,7 +297,7 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
                 Operator.from_public_key("host-d", STRANGER.key.public_key, frozenset({Permission.LINK}))
             )
             documents = DomainTokenFiles(first.disk)
-            documents.publish_pending_token(
+            documents.write_pending_domain_token(
                 domain.parties.approve_and_issue_token(domain.parties.make_change_request(added), ADA)
             )
             await first.documents.refresh()
@@ -532,7 +532,7 @@ def test_data_sent_before_a_close_is_delivered_unless_the_peer_never_reads() -> 
         ends[0].pair_with(ends[1])
         ends[0].connection_lost(None)
         assert (wires[1].is_closed, wires[1].is_aborted) == (True, False)
-        await asyncio.sleep(LINGER_SECONDS + 1)
+        await asyncio.sleep(FLUSH_ON_CLOSE_TIMEOUT_SECONDS + 1)
         assert wires[1].is_aborted
 
     simulate(main)

@@ -50,9 +50,9 @@ def budget_charges(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def _make_page_of_records(front_end: FrontEnd) -> list[KeyRecord]:
     """Return the records of a thousand keys that the module has not seen."""
     vault = front_end.domain.hosts[0].module.vault
-    metadata = decode_metadata(vault.open_metadata(front_end.records[front_end.create()].head))
+    metadata = decode_metadata(vault.decrypt_metadata(front_end.records[front_end.create()].head))
     heads = [encode_metadata(replace(metadata, key_id=f"{number:08x}{metadata.key_id[8:]}")) for number in range(1_000)]
-    return [KeyRecord(vault.seal_metadata(one).head, {}, {}) for one in heads]
+    return [KeyRecord(vault.encrypt_metadata(one).head, {}, {}) for one in heads]
 
 
 def test_expensive_policies_are_throttled(budget_charges: list[int]) -> None:
@@ -105,9 +105,9 @@ def test_listing_many_grants_is_throttled(budget_charges: list[int]) -> None:
     grant = KeyGrant("0" * 64, 1, ACCOUNT, root_arn(ACCOUNT), root_arn(ACCOUNT), ("Encrypt",), None, "")
     many = encode_grants(tuple([replace(grant, grant_id=f"{number:064x}") for number in range(3_000)]))
     metadata = replace(
-        decode_metadata(vault.open_metadata(front_end.records[key].head)), grants=compute_attachment_digest(many)
+        decode_metadata(vault.decrypt_metadata(front_end.records[key].head)), grants=compute_attachment_digest(many)
     )
-    record = KeyRecord(vault.seal_metadata(encode_metadata(metadata)).head, {}, {GRANTS_ATTACHMENT: many})
+    record = KeyRecord(vault.encrypt_metadata(encode_metadata(metadata)).head, {}, {GRANTS_ATTACHMENT: many})
     body = json.dumps({"RetiringPrincipal": root_arn(ACCOUNT)}).encode()
     budget_charges.clear()
     codes = [

@@ -12,11 +12,11 @@ from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.aws_json.extension import REINSTATE_KEY_OPERATION, SUSPEND_KEY_OPERATION
 from keystead.core.protocols.module_session.messages import (
+    DamagedKeyPartsResponse,
     DiscardDamage,
-    DiscardDamageResponse,
     ErrorResponse,
     FindDamage,
-    FindDamageResponse,
+    RepairedKeyRecordResponse,
     Response,
     UseFormatLevel,
 )
@@ -82,7 +82,7 @@ class DamagedKeyScenario:
         """Remove the damage, and store the changed record."""
         record = replace(self.record, attachments={})
         answer = self.domain.hosts[0].call(DiscardDamage(approved, key or self.arn, record))
-        if isinstance(answer, DiscardDamageResponse) and answer.change is not None:
+        if isinstance(answer, RepairedKeyRecordResponse) and answer.change is not None:
             self.front.apply(answer.change)
         return answer
 
@@ -107,8 +107,8 @@ def damage_scenario() -> DamagedKeyScenario:
 def test_a_rotation_continues_without_the_damaged_version(damage_scenario: DamagedKeyScenario) -> None:
     """The other version works as before. A request for the lost one gets an error."""
     assert damage_scenario.get_rewrap_refusal() == RecordError.number
-    assert damage_scenario.find_damage() == FindDamageResponse(damage_scenario.arn, (1,))
-    assert isinstance(damage_scenario.discard(damage_scenario.make_approved_request(1)), DiscardDamageResponse)
+    assert damage_scenario.find_damage() == DamagedKeyPartsResponse(damage_scenario.arn, (1,))
+    assert isinstance(damage_scenario.discard(damage_scenario.make_approved_request(1)), RepairedKeyRecordResponse)
     assert damage_scenario.record.tokens.keys() == {2}
     for _ in range(2):
         damage_scenario.domain.change(AddDomainKey())
@@ -118,7 +118,7 @@ def test_a_rotation_continues_without_the_damaged_version(damage_scenario: Damag
         "Decrypt", f'{{"CiphertextBlob": "{damage_scenario.blobs[0]}"}}'.encode(), damage_scenario.record
     )
     assert outcome.code == "KMSInvalidStateException"
-    assert damage_scenario.find_damage() == FindDamageResponse(damage_scenario.arn, ())
+    assert damage_scenario.find_damage() == DamagedKeyPartsResponse(damage_scenario.arn, ())
 
 
 def rewrap_and_reconnect(keeping: DamagedKeyScenario) -> FrontEnd:
@@ -143,7 +143,7 @@ def test_a_record_without_a_version_needs_a_new_format_level(damage_scenario: Da
     assert isinstance(refused, ErrorResponse)
     assert refused.number == NeedsHigherLevel.number
     damage_scenario.domain.hosts[0].call(UseFormatLevel(2))
-    assert isinstance(damage_scenario.discard(damage_scenario.make_approved_request(1)), DiscardDamageResponse)
+    assert isinstance(damage_scenario.discard(damage_scenario.make_approved_request(1)), RepairedKeyRecordResponse)
 
 
 def test_a_lost_newest_version_is_replaced(damage_scenario: DamagedKeyScenario) -> None:
@@ -160,15 +160,17 @@ def test_a_lost_newest_version_is_replaced(damage_scenario: DamagedKeyScenario) 
 def test_intact_parts_are_kept(damage_scenario: DamagedKeyScenario) -> None:
     """The coordinator may have reported false damage, or a backup was restored."""
     damage_scenario.front.records[damage_scenario.key] = damage_scenario.whole
-    assert damage_scenario.discard(damage_scenario.make_approved_request(1, 2)) == DiscardDamageResponse(None)
-    assert damage_scenario.discard(damage_scenario.make_approved_request()) == DiscardDamageResponse(None)
+    assert damage_scenario.discard(damage_scenario.make_approved_request(1, 2)) == RepairedKeyRecordResponse(None)
+    assert damage_scenario.discard(damage_scenario.make_approved_request()) == RepairedKeyRecordResponse(None)
 
 
 def test_a_key_without_its_metadata_is_lost(damage_scenario: DamagedKeyScenario) -> None:
     """The quorum must have approved the loss of the whole key."""
     damage_scenario.front.records[damage_scenario.key] = corrupt_metadata(damage_scenario.whole)
-    assert damage_scenario.find_damage() == FindDamageResponse(None)
-    assert damage_scenario.discard(damage_scenario.make_approved_request()) == DiscardDamageResponse(None, is_lost=True)
+    assert damage_scenario.find_damage() == DamagedKeyPartsResponse(None)
+    assert damage_scenario.discard(damage_scenario.make_approved_request()) == RepairedKeyRecordResponse(
+        None, is_lost=True
+    )
     answer = damage_scenario.discard(damage_scenario.make_approved_request(1, 2))
     assert isinstance(answer, ErrorResponse)
     assert answer.number == StateMismatch.number

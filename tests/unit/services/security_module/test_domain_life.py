@@ -160,7 +160,7 @@ def test_a_key_is_dropped_only_after_its_retirement() -> None:
     early = domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
     assert is_refused(host, messages.PromiseSuccessor(early), TooEarly)
     domain.clock.time += 1
-    assert isinstance(expect_success(host, messages.PromiseSuccessor(early)), messages.InstallPromiseResponse)
+    assert isinstance(expect_success(host, messages.PromiseSuccessor(early)), messages.PromiseToInstallResponse)
 
 
 def test_reinstating_a_key_resets_its_retirement() -> None:
@@ -238,7 +238,7 @@ def _remove(domain: ModuleDomain, leaving: ModuleHost) -> None:
 
 def _request_promise(host: ModuleHost, token: bytes) -> bytes:
     answer = expect_success(host, messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.InstallPromiseResponse)
+    assert isinstance(answer, messages.PromiseToInstallResponse)
     return answer.promise
 
 
@@ -250,7 +250,7 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
     _remove(domain, leaving)
     before = leaving.module.identity
     answer = expect_success(leaving, messages.AttestDestruction())
-    assert isinstance(answer, messages.SealingKeyDestructionResponse)
+    assert isinstance(answer, messages.SealingKeysDestroyedResponse)
     assert destruction.verify_destruction_attestation(domain.state.domain, answer.attestation) == (
         before.id,
         domain.state.version,
@@ -274,7 +274,7 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
     handed = expect_success(
         domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.confirm_installed_domain_token())
     )
-    assert isinstance(handed, messages.ExportedTokenKeyResponse)
+    assert isinstance(handed, messages.KeyForDomainTokenResponse)
     expect_success(leaving, messages.ImportRandomKey(handed.sealed))
     assert (
         leaving.module.membership.installed_domain.keys.keys()
@@ -289,7 +289,7 @@ def test_a_recovery_member_attests_and_keeps_its_key() -> None:
     domain.install_domain_key()
     host = domain.hosts[1]
     before = host.module.identity
-    assert isinstance(expect_success(host, messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
+    assert isinstance(expect_success(host, messages.AttestDestruction()), messages.SealingKeysDestroyedResponse)
     assert host.module.identity is before
 
 
@@ -371,7 +371,7 @@ def make_abandon_request(domain: ModuleDomain, token: bytes, *lost: bytes) -> by
 def request_abandon_confirmation(host: ModuleHost, request: bytes) -> bytes:
     """Return the module's release."""
     answer = expect_success(host, messages.ReleaseSuccessor(request))
-    assert isinstance(answer, messages.AbandonConfirmationResponse)
+    assert isinstance(answer, messages.ConsentToAbandonResponse)
     return answer.release
 
 
@@ -391,13 +391,13 @@ def test_one_abandon_confirmation_frees_the_others_from_their_promise() -> None:
         one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, ())), PromiseBroken
     )
     mine = request_abandon_confirmation(one, request)
-    assert release.CODEC.decode(mine).had_promised
+    assert release.CONSENT_TO_ABANDON_CODEC.decode(mine).had_promised
     assert is_refused(
         one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, (mine,))), PromiseBroken
     )
     abandonment_proof = ProofOfAbandonedDomainToken(first, request, (request_abandon_confirmation(other, request),))
     assert isinstance(
-        expect_success(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.InstallPromiseResponse
+        expect_success(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.PromiseToInstallResponse
     )
     one.start()
     for host in domain.hosts:
@@ -505,12 +505,12 @@ def test_an_abandon_confirmation_of_a_non_member_does_not_count() -> None:
     one, other = domain.hosts
     first, second = make_competing_tokens(domain)
     request = make_abandon_request(domain, first)
-    asked = release.CODEC.decode(request_abandon_confirmation(other, request)).abandonment
+    asked = release.CONSENT_TO_ABANDON_CODEC.decode(request_abandon_confirmation(other, request)).abandonment
     stranger = ModuleHost("stranger", domain, 9).module.identity
     word = release.sign_consent_to_abandon_domain_token(
         domain.state.domain, domain.hash, asked, stranger.id, stranger.signing, had_promised=False
     )
-    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (release.CODEC.encode(word),))
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (release.CONSENT_TO_ABANDON_CODEC.encode(word),))
     assert is_refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
 
 
@@ -524,7 +524,7 @@ def test_a_token_installed_elsewhere_is_accepted_despite_an_abandon_confirmation
     first, _ = make_competing_tokens(domain)
     promises = domain.collect_install_promises(first)
     answer = expect_success(three, messages.Ingest(first, promises))
-    assert isinstance(answer, messages.InstallationResponse)
+    assert isinstance(answer, messages.DomainTokenInstalledResponse)
     request = make_abandon_request(domain, first)
     assert is_refused(three, messages.ReleaseSuccessor(request), WrongPredecessor)
     request_abandon_confirmation(one, request)
@@ -538,7 +538,7 @@ def test_a_token_installed_elsewhere_is_accepted_despite_an_abandon_confirmation
     assert is_refused(two, messages.Ingest(first, promises, answer.statement), Abandoned)
     expect_success(one, messages.Ingest(first, promises, answer.statement))
     own = expect_success(one, messages.Ingest(first, promises))
-    assert isinstance(own, messages.InstallationResponse)
+    assert isinstance(own, messages.DomainTokenInstalledResponse)
     expect_success(two, messages.Ingest(first, promises, own.statement))
 
 

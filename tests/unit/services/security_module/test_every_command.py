@@ -17,7 +17,6 @@ from keystead.core.domain.change_request import (
     AddMember,
     AddOperator,
     ApprovedRequest,
-    ChangeParameters,
     ChangeRequest,
     DamagedKey,
     DiscardDamagedKeys,
@@ -31,16 +30,17 @@ from keystead.core.domain.change_request import (
     RemoveOperator,
     RenewSealingKey,
     ReplaceDomainAttributes,
+    ReplaceDomainSettings,
     ReplaceQuorumRules,
     RetireDomainKey,
 )
 from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import (
     KEY_ROTATION_REQUEST_KINDS,
-    KeyRotationQuorumRule,
     OperatorThreshold,
     QuorumRules,
     RequestKind,
+    RuleForRequestKind,
     RuleThreshold,
 )
 from keystead.core.domain.state import DomainSettings, Operator, Permission
@@ -69,7 +69,7 @@ SUBSETS = [frozenset(one) for one in chain.from_iterable(combinations(SIGNERS, s
 REMOVED, STRANGER = "removed", "stranger"
 DAMAGED_KEY = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
 SUCCESS_RESPONSE_TYPES = (
-    messages.DomainTokenResponse | messages.AbandonConfirmationResponse | messages.DiscardDamageResponse
+    messages.DomainTokenResponse | messages.ConsentToAbandonResponse | messages.RepairedKeyRecordResponse
 )
 
 
@@ -96,7 +96,7 @@ class GovernedDomain:
         self.renewal = domain.collect_proposed_sealing_keys()[0]
         self.offers = domain.collect_proposed_sealing_keys(self.get_domain_key(0))
         attested = self.left.call(messages.AttestDestruction())
-        assert isinstance(attested, messages.SealingKeyDestructionResponse)
+        assert isinstance(attested, messages.SealingKeysDestroyedResponse)
         self.attestation = attested.attestation
 
     def get_domain_key(self, number: int) -> DomainKeyId:
@@ -111,7 +111,7 @@ class GovernedDomain:
         """Return a nested constitutional rule, and a count of officers for each routine change."""
         constitution = RuleThreshold(2, (self.make_threshold(2, OFFICERS), self.make_threshold(1, AUDITORS)))
         own = tuple(
-            KeyRotationQuorumRule(kind, self.make_threshold(routine, OFFICERS))
+            RuleForRequestKind(kind, self.make_threshold(routine, OFFICERS))
             for kind in sorted(KEY_ROTATION_REQUEST_KINDS)
         )
         return QuorumRules(constitution, own)
@@ -132,7 +132,7 @@ class GovernedDomain:
         token = domain.propose(RemoveMember(self.left.module.identity.id))
         domain.hosts.remove(self.left)
         promises = domain.collect_install_promises(token)
-        assert isinstance(self.left.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+        assert isinstance(self.left.call(messages.Ingest(token, promises)), messages.DomainTokenInstalledResponse)
         domain.install(token)
 
     def make_request(self, change: DomainChange, **changed: object) -> bytes:
@@ -179,7 +179,7 @@ COMMANDS: dict[RequestKind, Callable[[GovernedDomain], DomainChange]] = {
     RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.get_domain_key(0)),
     RequestKind.RENEW_HOLDER: lambda one: RenewSealingKey(one.renewal),
     RequestKind.RECORD_DESTRUCTION: lambda one: MarkSealingKeysDestroyed(one.attestation),
-    RequestKind.CHANGE_PARAMETERS: lambda _: ChangeParameters(DomainSettings(1)),
+    RequestKind.CHANGE_PARAMETERS: lambda _: ReplaceDomainSettings(DomainSettings(1)),
     RequestKind.ADD_HOST: lambda one: AddHost(one.newcomer, (one.link,)),
     RequestKind.CHANGE_PLACEMENT: lambda one: ReplaceDomainAttributes(
         DomainAttributes(

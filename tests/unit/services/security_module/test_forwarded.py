@@ -44,10 +44,10 @@ class ForwardingScenario:
     def read(self, after: int = 0) -> tuple[tuple[KeyTransaction, ...], int]:
         """Return what anybody is answered who asks."""
         answer = self.domain.hosts[0].call(messages.ReadForwardedChanges(after))
-        assert isinstance(answer, messages.ForwardedKeyChangesResponse)
+        assert isinstance(answer, messages.QueuedKeyChangesResponse)
         if answer.changes:
             host = self.domain.hosts[0]
-            signed = messages.encode_changes_for_signing(host.module.incarnation, after, answer)
+            signed = messages.encode_key_changes_for_signing(host.module.incarnation, after, answer)
             verify_ed25519(host.member.ed25519, DomainSeparationLabel.FORWARDED_CHANGES, signed, answer.signature)
         return answer.changes, answer.last
 

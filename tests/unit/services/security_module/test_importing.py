@@ -21,7 +21,7 @@ from keystead.core.protocols.module_session.messages import (
     AttestDue,
     EndDue,
     ErrorResponse,
-    ExpiryStatementsResponse,
+    KeysDueForDeletionResponse,
     ScheduledDeletionResponse,
 )
 from keystead.core.protocols.module_session.rewrapping import (
@@ -119,7 +119,7 @@ class ImportScenario:
 
     def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode_metadata(self.vault.open_metadata(self.record.head))
+        return decode_metadata(self.vault.decrypt_metadata(self.record.head))
 
     def try_execute(self, operation: str, members: dict[str, Any], host: int = 0) -> WorkItemResult:
         """Perform an operation on the key at one module."""
@@ -160,7 +160,7 @@ class ImportScenario:
     def request_expiry_statement(self, host: int) -> bytes:
         """Return a module's statement on whether the key is due."""
         answer = self.domain.hosts[host].call(AttestDue((self.record.head,)))
-        assert isinstance(answer, ExpiryStatementsResponse)
+        assert isinstance(answer, KeysDueForDeletionResponse)
         return answer.statements[0]
 
     def remove_expired_material(self, statement: bytes, host: int = 1) -> KeyTransaction | ErrorResponse:
@@ -179,7 +179,9 @@ class ImportScenario:
             AttachResponse,
         )
         answer = peer.exchange(
-            peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(self.record.head, self.record.tokens),)))
+            peer.connection.seal_request(
+                encode_rewrap_request((WrappedKeyRecord(self.record.head, self.record.tokens),))
+            )
         )
         assert isinstance(answer, bytes), answer
         (outcome,) = decode_rewrap_response(answer).outcomes

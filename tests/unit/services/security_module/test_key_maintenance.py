@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, decode_metadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, KeyTransaction
-from keystead.core.keys.scheduled_deletion import DUE_DATE_CONFIRMATION_CODEC
+from keystead.core.keys.scheduled_deletion import DELETION_CONFIRMATION_CODEC
 from keystead.core.protocols.aws_json.extension import PUT_SHREDDING_RULE_OPERATION
 from keystead.core.protocols.module_session.messages import (
     AttestDue,
     EndDue,
     ErrorResponse,
-    ExpiryStatementsResponse,
+    KeysDueForDeletionResponse,
     ScheduledDeletionResponse,
 )
 from keystead.errors import EndNotDue, FormatError, NotAgreed, RecordError, Refusal, SignatureError
@@ -52,12 +52,12 @@ class ScheduledDeletion:
 
     def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.decrypt_metadata(self.record.head))
 
     def request_expiry_statement(self, host: int = 0) -> bytes:
         """Return a module's statement on the key."""
         answer = self.domain.hosts[host].call(AttestDue((self.record.head,)))
-        assert isinstance(answer, ExpiryStatementsResponse)
+        assert isinstance(answer, KeysDueForDeletionResponse)
         (statement,) = answer.statements
         return statement
 
@@ -137,11 +137,11 @@ def test_a_statement_is_valid_for_one_state_of_a_key(due_deletion: ScheduledDele
     assert due_deletion.is_refused(SignatureError, statement[:-1] + bytes((statement[-1] ^ 1,)))
     assert due_deletion.is_refused(RecordError, statement, attachments={})
     assert due_deletion.is_refused(RecordError, statement, head=due_deletion.record.head[:-1])
-    given = DUE_DATE_CONFIRMATION_CODEC.decode(statement)
+    given = DELETION_CONFIRMATION_CODEC.decode(statement)
     for other in (replace(given, head=bytes(32)), replace(given, member=bytes(16)), replace(given, domain=bytes(32))):
-        assert due_deletion.is_refused(NotAgreed, DUE_DATE_CONFIRMATION_CODEC.encode(other))
+        assert due_deletion.is_refused(NotAgreed, DELETION_CONFIRMATION_CODEC.encode(other))
     assert due_deletion.is_refused(
-        SignatureError, DUE_DATE_CONFIRMATION_CODEC.encode(replace(given, due=given.due - 1))
+        SignatureError, DELETION_CONFIRMATION_CODEC.encode(replace(given, due=given.due - 1))
     )
 
 

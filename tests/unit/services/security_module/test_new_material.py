@@ -5,7 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.format_level import CLIENT_NONCE_RANDOM_PART_BYTES, build_nonce_advertising_formats
+from keystead.core.format_level import RANDOM_BYTES_IN_CONNECTION_NONCE, build_nonce_with_format_level
 from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.services.security_module.requests import new_material
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -14,7 +14,7 @@ from tests.simulators.modules import FrontEnd, ModuleDomain
 def connect_current_front_end(domain, host=0):
     front_end = FrontEnd(domain, host)
     front_end.peer = front_end.connect(
-        host, build_nonce_advertising_formats(domain.randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES))
+        host, build_nonce_with_format_level(domain.randomness.generate_bytes(RANDOM_BYTES_IN_CONNECTION_NONCE))
     )
     return front_end
 
@@ -83,13 +83,13 @@ def test_old_material_needs_no_confirmation(front_end):
 def test_a_front_end_of_an_earlier_version_is_not_asked_for_a_confirmation(front_end):
     key = front_end.create()
     front_end.peer = front_end.connect(
-        0, build_nonce_advertising_formats(bytes(CLIENT_NONCE_RANDOM_PART_BYTES))[:-1] + bytes([3])
+        0, build_nonce_with_format_level(bytes(RANDOM_BYTES_IN_CONNECTION_NONCE))[:-1] + bytes([3])
     )
     assert try_encrypt(front_end, key) == ""
 
 
 def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
-    monkeypatch.setattr(new_material, "MAX_CONFIRMED_KEYS", 2)
+    monkeypatch.setattr(new_material, "MAX_CACHED_COMMIT_CONFIRMATIONS", 2)
     keys = [create_confirmed_key(front_end) for _ in range(3)]
     assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_ERROR_CODE, "", ""]
 

@@ -156,7 +156,7 @@ def test_an_outdated_key_is_not_deleted() -> None:
 
 def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     """The coordinator's sweep shows every key."""
-    monkeypatch.setattr(newest, "MAX_TRACKED_KEYS", 1)
+    monkeypatch.setattr(newest, "MAX_KEYS_IN_ROLLBACK_GUARD", 1)
     owner = Owner()
     host = owner.domain.hosts[0]
     other = owner.front_end.create()
@@ -169,13 +169,13 @@ def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> 
 
 def _request_expiry_statements(host: ModuleHost, record: KeyRecord) -> tuple[bytes, ...]:
     answer = host.call(messages.AttestDue((record.head,)))
-    assert isinstance(answer, messages.ExpiryStatementsResponse)
+    assert isinstance(answer, messages.KeysDueForDeletionResponse)
     return answer.statements
 
 
 def test_the_least_recently_seen_key_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     """So memory use is bounded."""
-    monkeypatch.setattr(newest, "MAX_TRACKED_KEYS", 2)
+    monkeypatch.setattr(newest, "MAX_KEYS_IN_ROLLBACK_GUARD", 2)
     known = RollbackGuard()
     for key in ("used", "unused", "used", "new"):
         known.check(replace(METADATA, key_id=KeyId(key), generation=2), 0, is_committed=True)

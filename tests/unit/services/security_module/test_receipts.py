@@ -44,7 +44,7 @@ def test_a_receipt_lists_the_key_and_every_holder(shredding_scenario: ShreddedKe
     assert [(one.version, [key.id for key in one.domain_keys]) for one in body.materials] == [
         (1, [shredding_scenario.old])
     ]
-    assert body.undestroyed_sealing_keys == ()
+    assert body.sealing_keys_that_may_still_exist == ()
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("FILE", "RENEWED")] * 2
 
 
@@ -53,9 +53,9 @@ def test_a_receipt_waits_until_every_escrow_confirmed() -> None:
     domain = MemorySlotDomain()
     story = ShreddedKey(domain).rotate()
     slot = domain.get_host(0).slot
-    slot.record_revision_held_by_peer("module-2")  # as one that does not answer: it may have what it was given before
+    slot.set_revision_of_peer_copy("module-2")  # as one that does not answer: it may have what it was given before
     assert isinstance(story.request_receipt(), NotShredded)
-    slot.record_revision_held_by_peer("module-2", slot.revision)
+    slot.set_revision_of_peer_copy("module-2", slot.revision)
     body = receipts.verify_receipt(story.collect_signed_receipt(), story.read_domain_states())
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("MEMORY", "RENEWED")] * 2
 
@@ -132,8 +132,8 @@ def test_there_is_no_receipt_for_an_active_key(shredding_scenario: ShreddedKey) 
 def test_dropped_domain_keys_are_not_sufficient(shredding_scenario: ShreddedKey, fields: dict[str, object]) -> None:
     """The key must be marked, have had material, and have no replica that could restore it."""
     vault, asking = shredding_scenario.domain.hosts[0].module.vault, shredding_scenario.domain.keys["officer"]
-    head = vault.seal_metadata(
-        encode_metadata(replace(decode_metadata(vault.open_metadata(shredding_scenario.record.head)), **fields))
+    head = vault.encrypt_metadata(
+        encode_metadata(replace(decode_metadata(vault.decrypt_metadata(shredding_scenario.record.head)), **fields))
     ).head
     tokens = {} if "versions" in fields else shredding_scenario.record.tokens
     answer = shredding_scenario.request_receipt(
@@ -146,8 +146,8 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
     """A module that has seen the new replica refuses the old record."""
     story = ShreddedKey().rotate()
     vault = story.domain.hosts[0].module.vault
-    ended = decode_metadata(vault.open_metadata(story.record.head))
-    anew = vault.seal_metadata(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
+    ended = decode_metadata(vault.decrypt_metadata(story.record.head))
+    anew = vault.encrypt_metadata(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
     assert isinstance(story.request_receipt(), ShreddingReceiptResponse)
     FrontEnd(story.domain).announce_written_metadata(anew.head)
     assert isinstance(story.request_receipt(), RecordError)
@@ -180,7 +180,7 @@ def test_a_receipt_names_who_can_open_a_recorded_import() -> None:
         domain.clock.time += domain.state.parameters.retirement_ms
         domain.change(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
     body = receipts.verify_receipt(collect_receipt(domain, record), verify_domain_states(domain.genesis, domain.tokens))
-    assert [holder.module for holder in body.undestroyed_sealing_keys] == [left.identity.id]
+    assert [holder.module for holder in body.sealing_keys_that_may_still_exist] == [left.identity.id]
 
 
 def test_only_governors_and_the_coordinator_get_receipts(shredding_scenario: ShreddedKey) -> None:

@@ -12,7 +12,7 @@ from keystead.core.protocols.key_store_requests import (
     KmsKeyStatus,
     verify_request,
 )
-from keystead.core.protocols.module_session.messages import KeyStoreKeyStatesResponse, ReportBoundKeys
+from keystead.core.protocols.module_session.messages import KmsKeyStatusesResponse, ReportBoundKeys
 from keystead.core.protocols.signed import get_active_member_keys
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
@@ -31,17 +31,17 @@ class KeyStoreDomain:
         self, place: BackingKey | None = BACKING_KEY, *, shredded: int = 0
     ) -> tuple[BackingKeyMapping, bytes]:
         """Return what the key store service knows of a new key, and the sealed head, which may say something else."""
-        metadata = decode_metadata(self.vault.open_metadata(self.front_end.records[self.front_end.create()].head))
+        metadata = decode_metadata(self.vault.decrypt_metadata(self.front_end.records[self.front_end.create()].head))
         origin: OriginType = "AWS_KMS" if place is None else "EXTERNAL_KEY_STORE"
         changed = encode_metadata(replace(metadata, store=place, origin=origin, shredded=shredded))
-        return BackingKeyMapping(metadata.arn, BACKING_KEY.store, BACKING_KEY.key), self.vault.seal_metadata(
+        return BackingKeyMapping(metadata.arn, BACKING_KEY.store, BACKING_KEY.key), self.vault.encrypt_metadata(
             changed
         ).head
 
     def request_key_states(self, *keys: tuple[BackingKeyMapping, bytes]) -> tuple[KmsKeyStatus, ...]:
         """Return what the module tells, in an order that the key store service takes."""
         answer = self.domain.hosts[0].call(ReportBoundKeys(keys))
-        assert isinstance(answer, KeyStoreKeyStatesResponse)
+        assert isinstance(answer, KmsKeyStatusesResponse)
         request = verify_request(answer.request, get_active_member_keys(self.domain.state), self.domain.clock.now())
         assert request.task == "reconcile"
         return KMS_KEY_STATUSES_CODEC.decode(request.content)

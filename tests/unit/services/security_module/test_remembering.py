@@ -14,7 +14,7 @@ from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 def test_the_number_of_cached_records_and_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keys beyond it still work."""
     monkeypatch.setattr(opened, "MAX_CACHED_RECORDS", 2)
-    monkeypatch.setattr(vault, "MAX_CACHED_TOKENS", 2)
+    monkeypatch.setattr(vault, "MAX_CACHED_KEY_TOKENS", 2)
     domain = ModuleDomain(1).install_domain_key()
     front_end = FrontEnd(domain)
     keys = [front_end.create() for _ in range(4)]

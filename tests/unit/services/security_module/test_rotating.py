@@ -36,7 +36,7 @@ class KeyRotationScenario:
 
     def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.decrypt_metadata(self.record.head))
 
     def rotate(self, *heads: bytes, host: int = 1) -> tuple[KeyTransaction | None, ...]:
         """Return a module's answer."""

@@ -6,14 +6,14 @@ from queue import SimpleQueue
 
 import pytest
 
-from keystead.core.tokens.key_token import PRIVATE_KEY_BYTE_RANGE_BY_SPEC
+from keystead.core.tokens.key_token import PRIVATE_KEY_SIZES_BY_SPEC
 from keystead.errors import FormatError, NotReady
 from keystead.primitives import private_keys
 from keystead.primitives.private_keys import derive_public_key
 from keystead.services.security_module.vault import rsa_keys
 from keystead.services.security_module.vault.rsa_keys import (
     PREGENERATED_KEY_COUNT_BY_SPEC,
-    BackgroundWorker,
+    KeyGenerationThread,
     RsaKeyPool,
 )
 from tests.simulators.fixed_rsa_keys import load_fixed_private_key
@@ -23,7 +23,7 @@ def test_without_a_background_worker_keys_are_generated_on_demand() -> None:
     """Each key is different."""
     keys = RsaKeyPool()
     with keys.take_key("RSA_2048") as one, keys.take_key("RSA_2048") as other:
-        assert len(one) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC["RSA_2048"]
+        assert len(one) in PRIVATE_KEY_SIZES_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", one.view) != derive_public_key("RSA_2048", other.view)
 
 
@@ -49,7 +49,7 @@ def test_a_missing_key_is_generated_for_the_caller() -> None:
     assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 1)
     awaited.pop()()
     with keys.take_key("RSA_2048") as material:
-        assert len(material) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC["RSA_2048"]
+        assert len(material) in PRIVATE_KEY_SIZES_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", material.view)
     assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 0)
     jobs.pop(0)()
@@ -103,7 +103,7 @@ def test_an_invalid_key_stays_invalid() -> None:
 def test_a_background_worker_runs_jobs_in_order() -> None:
     """In its own thread."""
     done: SimpleQueue[int] = SimpleQueue()
-    background = BackgroundWorker()
+    background = KeyGenerationThread()
     for number in range(3):
         background(partial(done.put, number))
     assert [done.get(timeout=60) for _ in range(3)] == [0, 1, 2]

@@ -20,7 +20,7 @@ from keystead.core.protocols.aws_json.extension import (
 from keystead.core.protocols.module_session.messages import (
     AttestDue,
     EndDue,
-    ExpiryStatementsResponse,
+    KeysDueForDeletionResponse,
     ScheduledDeletionResponse,
 )
 from keystead.core.tokens import key_token
@@ -80,7 +80,7 @@ class SuspensionScenario(CopiedDomain):
 
     def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record of the closed key."""
-        return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.decrypt_metadata(self.record.head))
 
     def get_suspension(self) -> Suspension:
         """The suspension in the metadata record."""
@@ -109,12 +109,12 @@ class SuspensionScenario(CopiedDomain):
     def forge_record(self, record: KeyRecord, tokens: dict[int, bytes], **fields: object) -> KeyRecord:
         """Return a record whose metadata record names these tokens, which no module would write."""
         vault = self.domain.hosts[0].module.vault
-        metadata = decode_metadata(vault.open_metadata(record.head))
+        metadata = decode_metadata(vault.decrypt_metadata(record.head))
         named = update_digests_of_wrapped_material(
             metadata,
             tuple([KeyTokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()]),
         )
-        sealed = vault.seal_metadata(encode_metadata(msgspec.structs.replace(metadata, **named, **fields)))
+        sealed = vault.encrypt_metadata(encode_metadata(msgspec.structs.replace(metadata, **named, **fields)))
         return KeyRecord(sealed.head, tokens, record.attachments)
 
 
@@ -382,7 +382,7 @@ def _delete_key(life: SuspensionScenario) -> None:
     life.domain.clock.time += WEEK_MS
     life.begin_session()
     said = life.domain.hosts[0].call(AttestDue((life.record.head,)))
-    assert isinstance(said, ExpiryStatementsResponse)
+    assert isinstance(said, KeysDueForDeletionResponse)
     ended = life.domain.hosts[1].call(EndDue(life.record.head, {}, said.statements[0]))
     assert isinstance(ended, ScheduledDeletionResponse)
     life.front_end.apply(ended.change)
@@ -408,7 +408,7 @@ def test_a_suspended_key_can_be_shredded(
         (version, sha256(token), [suspension_scenario.old, second])
         for version, token in suspension_scenario.record.tokens.items()
     ]
-    assert (body.key_id, body.undestroyed_sealing_keys) == (suspension_scenario.closed, ())
+    assert (body.key_id, body.sealing_keys_that_may_still_exist) == (suspension_scenario.closed, ())
     attacker = suspension_scenario.make_attacker()
     attacker.owners.add(load_fixed_private_key())
     attacker.attack()

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.keys.record import AliasChange, KeyChange, KeyTransaction
 from keystead.errors import DuplicateError, PeerUnavailable, RepositoryUnavailable
-from keystead.services.storage.key_writer import CoordinatorBackedKeyWriter
+from keystead.services.storage.key_writer import KeyCreationWaiter
 from tests.simulators.loop import simulate
 
 ALIAS = AliasChange("1" * 12, "us-east-1", "alias/aws/s3", "new", None)
@@ -24,7 +24,7 @@ def apply_change(replaces, found_after, owner_of_alias=None):
             return owner_of_alias
 
     key = KeyChange("new", "1" * 12, "us-east-1", replaces, b"head", bytes(16))
-    simulate(lambda: CoordinatorBackedKeyWriter(Reader()).apply(KeyTransaction((key,), (ALIAS,))), 1, 60.0)
+    simulate(lambda: KeyCreationWaiter(Reader()).apply(KeyTransaction((key,), (ALIAS,))), 1, 60.0)
 
 
 def test_a_new_key_is_waited_for():

@@ -73,7 +73,7 @@ class Installation:
         self.storage = make_person("storage")
         self.host = Host("a", self.domain, Database(), Wire())
         self.domain.set_operators(self.host.person, self.storage)
-        self.host.start().credentials.create_root(ACCOUNT)
+        self.host.start().credentials.create_root_user(ACCOUNT)
         self.host.follow()
         self.sealing = BucketRecordReencrypter(lambda: self.keys, SEEDED_RANDOMNESS)
         self.store = Store()
@@ -84,7 +84,7 @@ class Installation:
     @property
     def keys(self):
         """The present keys of buckets."""
-        return self.host.credentials.contents_without_identities.bucket_keys
+        return self.host.credentials.keys_and_settings.bucket_keys
 
     def get_bucket_record(self, name):
         """Return the record of a bucket."""

@@ -14,7 +14,7 @@ from keystead.core.identities.last_used import LastUses
 from keystead.core.identities.principals import AccessKey
 from keystead.core.identities.session import StsSession
 from keystead.core.identities.store import IdentityStore
-from keystead.core.identities.store_index import StoreIndex
+from keystead.core.identities.store_index import IdentityStoreIndex
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.principals import Principal
@@ -68,7 +68,7 @@ class IamRequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     For other operations, the version in memory without secret access keys.
     """
-    index: StoreIndex
+    index: IdentityStoreIndex
     """Lookup tables for the store. STS operations must use them instead of scanning the store, because they run on the
     thread that also authenticates all KMS requests.
     """

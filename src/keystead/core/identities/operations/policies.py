@@ -14,8 +14,8 @@ from keystead.core.identities.operations import tagging
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import add_sort_keys, get_sort_key, render_page, select_page
 from keystead.core.identities.operations.users_and_roles import (
-    ROLE,
-    USER,
+    ROLE_KIND,
+    USER_KIND,
     IdentityKind,
     check_policy_sizes,
     define_iam_operation,
@@ -76,7 +76,7 @@ def _find_identities_using_policy(
     context: IamRequestContext, arn: str, usage: str | None
 ) -> Iterator[tuple[IdentityKind, Identity]]:
     """Yield the users and roles that have the policy attached or use it as their permissions boundary."""
-    for kind in (USER, ROLE):
+    for kind in (USER_KIND, ROLE_KIND):
         for identity in list_account_identities(context, kind):
             is_attached, is_boundary = arn in identity.managed, arn == identity.boundary
             if (is_attached and usage != _PERMISSIONS_BOUNDARY_USAGE_TYPE) or (
@@ -88,7 +88,7 @@ def _find_identities_using_policy(
 def _count_identities_per_policy(context: IamRequestContext) -> Counter[tuple[str, str]]:
     """Count the users and roles that use each policy, by policy ARN and type of usage."""
     counts = Counter[tuple[str, str]]()
-    for identity in (*list_account_identities(context, USER), *list_account_identities(context, ROLE)):
+    for identity in (*list_account_identities(context, USER_KIND), *list_account_identities(context, ROLE_KIND)):
         counts.update([(arn, _PERMISSIONS_POLICY_USAGE_TYPE) for arn in identity.managed])
         counts[identity.boundary, _PERMISSIONS_BOUNDARY_USAGE_TYPE] += 1
     return counts
@@ -129,7 +129,7 @@ def _render_policy(context: IamRequestContext, policy: ManagedPolicy) -> dict[st
         "Policy": {
             **_render_policy_summary(policy, _count_identities_per_policy(context)),
             **description,
-            **tagging.render_tags_member(policy.tags),
+            **tagging.render_tags_if_any(policy.tags),
         }
     }
 
@@ -314,7 +314,7 @@ def _list_entities(context: IamRequestContext, request: iam_shapes.ListEntitiesF
             for entry_kind, entry in entities
             if entry_kind is kind
         ]
-        for kind in (USER, ROLE)
+        for kind in (USER_KIND, ROLE_KIND)
     )
     return IamResult(content={"PolicyGroups": [], "PolicyUsers": users, "PolicyRoles": roles, **pagination})
 

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import render_page
-from keystead.core.identities.operations.tagging import render_tags_member
+from keystead.core.identities.operations.tagging import render_tags_if_any
 from keystead.core.identities.operations.users import render_permissions_boundary
 from keystead.core.identities.operations.users_and_roles import (
-    ROLE,
+    ROLE_KIND,
     authorize_and_build_identity,
     authorize_and_find_identity,
     define_iam_operation,
@@ -44,10 +44,10 @@ def _render_role_summary(role: Identity, names: PrincipalNameIndex) -> dict[str,
 
 
 def _render_role(role: Identity, names: PrincipalNameIndex) -> dict[str, ResponseContent]:
-    return {**_render_role_summary(role, names), **render_permissions_boundary(role), **render_tags_member(role.tags)}
+    return {**_render_role_summary(role, names), **render_permissions_boundary(role), **render_tags_if_any(role.tags)}
 
 
-def _reject_console_sign_in_setting(seconds: int | None) -> None:
+def _reject_max_signin_session_duration(seconds: int | None) -> None:
     """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
         raise ServiceError(
@@ -56,10 +56,10 @@ def _reject_console_sign_in_setting(seconds: int | None) -> None:
 
 
 def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleRequest) -> IamResult:
-    _reject_console_sign_in_setting(request.max_signin_session_duration)
+    _reject_max_signin_session_duration(request.max_signin_session_duration)
     names = context.index.names
     role = replace(
-        authorize_and_build_identity(ROLE, context, request),
+        authorize_and_build_identity(ROLE_KIND, context, request),
         trust=prepare_trust_policy(
             request.assume_role_policy_document,
             names,
@@ -75,7 +75,7 @@ def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleReque
 
 
 def _get_role(context: IamRequestContext, request: iam_shapes.GetRoleRequest) -> IamResult:
-    role = authorize_and_find_identity(ROLE, "iam:GetRole", context, request)
+    role = authorize_and_find_identity(ROLE_KIND, "iam:GetRole", context, request)
     use = context.last_uses.get(role.unique_id)
     last_used = {} if use is None else {"LastUsedDate": format_iso_time(use.time), "Region": use.region}
     return IamResult(content={"Role": {**_render_role(role, context.index.names), "RoleLastUsed": last_used}})
@@ -84,9 +84,11 @@ def _get_role(context: IamRequestContext, request: iam_shapes.GetRoleRequest) ->
 def _list_roles(context: IamRequestContext, request: iam_shapes.ListRolesRequest) -> IamResult:
     prefix = request.path_prefix or "/"
     context.authorize(
-        "iam:ListRoles", format_iam_arn(context.authenticated_caller.account, ROLE.resource_type, prefix, "")
+        "iam:ListRoles", format_iam_arn(context.authenticated_caller.account, ROLE_KIND.resource_type, prefix, "")
     )
-    matching = [role for role in list_account_identities(context, ROLE) if get_arn_path(role.arn).startswith(prefix)]
+    matching = [
+        role for role in list_account_identities(context, ROLE_KIND) if get_arn_path(role.arn).startswith(prefix)
+    ]
     names = context.index.names
     roles, pagination = render_page(
         request, matching, lambda role: role.name[2], lambda role: _render_role_summary(role, names)
@@ -99,22 +101,22 @@ def _update_role(context: IamRequestContext, request: iam_shapes.UpdateRoleReque
 
     Omitted settings keep their values, as they do on AWS, although its API reference says that they are reset.
     """
-    role = authorize_and_find_identity(ROLE, "iam:UpdateRole", context, request)
-    _reject_console_sign_in_setting(request.max_signin_session_duration)
+    role = authorize_and_find_identity(ROLE_KIND, "iam:UpdateRole", context, request)
+    _reject_max_signin_session_duration(request.max_signin_session_duration)
     description = role.description if request.description is None else request.description
     changed = replace(role, description=description, longest=request.max_session_duration or role.longest)
     return IamResult(content={}, updated_store=replace_identity(context.store, role, changed))
 
 
 def _update_description(context: IamRequestContext, request: iam_shapes.UpdateRoleDescriptionRequest) -> IamResult:
-    role = authorize_and_find_identity(ROLE, "iam:UpdateRoleDescription", context, request)
+    role = authorize_and_find_identity(ROLE_KIND, "iam:UpdateRoleDescription", context, request)
     changed = replace(role, description=request.description)
     content = {"Role": _render_role(changed, context.index.names)}
     return IamResult(content=content, updated_store=replace_identity(context.store, role, changed))
 
 
 def _update_trust_policy(context: IamRequestContext, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> IamResult:
-    role = authorize_and_find_identity(ROLE, "iam:UpdateAssumeRolePolicy", context, request)
+    role = authorize_and_find_identity(ROLE_KIND, "iam:UpdateAssumeRolePolicy", context, request)
     trust = prepare_trust_policy(
         request.policy_document, context.index.names, role.account, issuers=context.store.issuers
     )

@@ -63,6 +63,6 @@ def _render_tags(tags: Mapping[str, str]) -> list[ResponseContent]:
     return [{"Key": name, "Value": value} for name, value in sorted(tags.items())]
 
 
-def render_tags_member(tags: Mapping[str, str]) -> dict[str, ResponseContent]:
+def render_tags_if_any(tags: Mapping[str, str]) -> dict[str, ResponseContent]:
     """Return the Tags member of a response; nothing if there are no tags."""
     return {"Tags": _render_tags(tags)} if tags else {}

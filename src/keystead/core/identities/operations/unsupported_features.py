@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.users_and_roles import (
-    ROLE,
-    USER,
+    ROLE_KIND,
+    USER_KIND,
     authorize_and_find_identity,
     authorize_and_find_user,
     define_iam_operation,
@@ -29,15 +29,15 @@ def _define_empty_list_operation(
     return define_iam_operation(name, run)
 
 
-def _authorize_for_user(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
-    return authorize_and_find_identity(USER, action, context, request)
+def _authorize_action_on_user(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
+    return authorize_and_find_identity(USER_KIND, action, context, request)
 
 
-def _authorize_for_role(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
-    return authorize_and_find_identity(ROLE, action, context, request)
+def _authorize_action_on_role(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
+    return authorize_and_find_identity(ROLE_KIND, action, context, request)
 
 
-def _authorize_for_account(action: str, context: IamRequestContext, _: object) -> None:
+def _authorize_action_on_account(action: str, context: IamRequestContext, _: object) -> None:
     context.authorize(action, "*")
 
 
@@ -50,16 +50,16 @@ def _define_login_profile_stub(name: str) -> IdentityOperation:
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    _define_empty_list_operation("ListAccountAliases", "AccountAliases", _authorize_for_account),
-    _define_empty_list_operation("ListGroupsForUser", "Groups", _authorize_for_user),
-    _define_empty_list_operation("ListInstanceProfilesForRole", "InstanceProfiles", _authorize_for_role),
+    _define_empty_list_operation("ListAccountAliases", "AccountAliases", _authorize_action_on_account),
+    _define_empty_list_operation("ListGroupsForUser", "Groups", _authorize_action_on_user),
+    _define_empty_list_operation("ListInstanceProfilesForRole", "InstanceProfiles", _authorize_action_on_role),
     _define_empty_list_operation("ListMFADevices", "MFADevices", authorize_and_find_user),
     _define_empty_list_operation("ListSSHPublicKeys", "SSHPublicKeys", authorize_and_find_user),
     _define_empty_list_operation(
         "ListServiceSpecificCredentials", "ServiceSpecificCredentials", authorize_and_find_user
     ),
     _define_empty_list_operation("ListSigningCertificates", "Certificates", authorize_and_find_user),
-    _define_empty_list_operation("ListVirtualMFADevices", "VirtualMFADevices", _authorize_for_account),
+    _define_empty_list_operation("ListVirtualMFADevices", "VirtualMFADevices", _authorize_action_on_account),
     _define_login_profile_stub("GetLoginProfile"),
     _define_login_profile_stub("DeleteLoginProfile"),
 )

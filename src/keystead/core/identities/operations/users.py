@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import render_page
-from keystead.core.identities.operations.tagging import render_tags_member
+from keystead.core.identities.operations.tagging import render_tags_if_any
 from keystead.core.identities.operations.users_and_roles import (
-    USER,
+    USER_KIND,
     authorize_and_build_identity,
     authorize_and_find_identity,
     authorize_and_find_user,
@@ -32,7 +32,7 @@ def render_permissions_boundary(identity: Identity) -> dict[str, ResponseContent
 
     Such a boundary has no ARN to show.
     """
-    if not identity.has_managed_boundary:
+    if not identity.has_managed_permissions_boundary:
         return {}
     # AWS sends and documents "Policy", although its service model lists only "PermissionsBoundaryPolicy".
     return {"PermissionsBoundary": {"PermissionsBoundaryType": "Policy", "PermissionsBoundaryArn": identity.boundary}}
@@ -47,11 +47,11 @@ def _render_user_summary(user: Identity) -> dict[str, ResponseContent]:
 
 
 def _render_user(user: Identity) -> dict[str, ResponseContent]:
-    return {**_render_user_summary(user), **render_permissions_boundary(user), **render_tags_member(user.tags)}
+    return {**_render_user_summary(user), **render_permissions_boundary(user), **render_tags_if_any(user.tags)}
 
 
 def _create_user(context: IamRequestContext, request: iam_shapes.CreateUserRequest) -> IamResult:
-    user = authorize_and_build_identity(USER, context, request)
+    user = authorize_and_build_identity(USER_KIND, context, request)
     return IamResult(content={"User": _render_user(user)}, updated_store=replace_identity(context.store, None, user))
 
 
@@ -62,9 +62,11 @@ def _get_user(context: IamRequestContext, request: iam_shapes.GetUserRequest) ->
 def _list_users(context: IamRequestContext, request: iam_shapes.ListUsersRequest) -> IamResult:
     prefix = request.path_prefix or "/"
     context.authorize(
-        "iam:ListUsers", format_iam_arn(context.authenticated_caller.account, USER.resource_type, prefix, "")
+        "iam:ListUsers", format_iam_arn(context.authenticated_caller.account, USER_KIND.resource_type, prefix, "")
     )
-    matching = [user for user in list_account_identities(context, USER) if get_arn_path(user.arn).startswith(prefix)]
+    matching = [
+        user for user in list_account_identities(context, USER_KIND) if get_arn_path(user.arn).startswith(prefix)
+    ]
     users, pagination = render_page(request, matching, lambda user: user.name[2], _render_user_summary)
     return IamResult(content={"Users": users, **pagination})
 
@@ -74,11 +76,11 @@ def _update_user(context: IamRequestContext, request: iam_shapes.UpdateUserReque
 
     Policies refer to users by ARN, so a new ARN can change the user's permissions.
     """
-    user = authorize_and_find_identity(USER, "iam:UpdateUser", context, request)
+    user = authorize_and_find_identity(USER_KIND, "iam:UpdateUser", context, request)
     name = request.new_user_name or user.name[2]
-    arn = format_iam_arn(user.account, USER.resource_type, request.new_path or get_arn_path(user.arn), name)
+    arn = format_iam_arn(user.account, USER_KIND.resource_type, request.new_path or get_arn_path(user.arn), name)
     context.authorize("iam:UpdateUser", arn, build_resource_conditions(user))
-    require_unused_name(USER, context, name, renamed=user)
+    require_unused_name(USER_KIND, context, name, renamed=user)
     if user.certificates and name != user.name[2]:
         # KMIP objects are owned by user name. A renamed user would lose its objects, and could get those of a deleted
         # user with the new name.

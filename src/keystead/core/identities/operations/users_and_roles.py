@@ -21,7 +21,7 @@ from keystead.core.identities.operations.tagging import (
     validate_requested_tags,
 )
 from keystead.core.identities.principals import MAX_TOTAL_POLICY_BYTES, Identities, Identity
-from keystead.core.identities.splice import find_position
+from keystead.core.identities.splice import find_index_in_tuple
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
 from keystead.core.policy.decision import AccessDenied
@@ -56,8 +56,8 @@ class IdentityKind(msgspec.Struct, frozen=True):
         return str(getattr(request, f"{self.resource_type}_name"))
 
 
-USER: Final = IdentityKind("User", "AIDA", 5_000)
-ROLE: Final = IdentityKind("Role", "AROA", 1_000)
+USER_KIND: Final = IdentityKind("User", "AIDA", 5_000)
+ROLE_KIND: Final = IdentityKind("Role", "AROA", 1_000)
 
 
 def define_iam_operation(
@@ -102,7 +102,7 @@ def define_user_and_role_operations(
         define_iam_operation(
             f"{verb}{kind.noun}{suffix}", partial(run, kind, f"iam:{verb}{kind.noun}{suffix}"), mutates=mutates
         )
-        for kind in (USER, ROLE)
+        for kind in (USER_KIND, ROLE_KIND)
     )
     return user, role
 
@@ -157,13 +157,13 @@ def authorize_and_find_user(action: str, context: IamRequestContext, request: An
     Raises the same errors as ``authorize_and_find_identity``.
     """
     if request.user_name is not None:
-        return authorize_and_find_identity(USER, action, context, request)
+        return authorize_and_find_identity(USER_KIND, action, context, request)
     caller = context.authenticated_caller
     if caller.session is not None:
         raise ServiceError("ValidationError", "Must specify userName when calling with non-User credentials")
     identity = _find_in_store(context, context.index.identities.get(caller.principal))
     if identity is None:
-        raise build_no_such_entity_error(USER, caller.principal.rpartition("/")[2])
+        raise build_no_such_entity_error(USER_KIND, caller.principal.rpartition("/")[2])
     context.authorize(action, identity.arn, build_resource_conditions(identity))
     return identity
 
@@ -188,7 +188,9 @@ def _find_by_name(context: IamRequestContext, kind: IdentityKind, name: str) -> 
 def _find_in_store(context: IamRequestContext, indexed: Identity | None) -> Identity | None:
     """Return the full record of an identity that was found in the lookup index, which omits secret access keys."""
     return (
-        None if indexed is None else context.store.identities[find_position(context.index.stored.identities, indexed)]
+        None
+        if indexed is None
+        else context.store.identities[find_index_in_tuple(context.index.stored.identities, indexed)]
     )
 
 
@@ -202,7 +204,7 @@ def build_resource_conditions(identity: Identity) -> dict[str, ConditionValue]:
     """Return the condition keys that describe a user or role as the resource of a request."""
     tags = identity.tags.items()
     boundary: dict[str, ConditionValue] = (
-        {BOUNDARY_CONDITION_KEY: identity.boundary} if identity.has_managed_boundary else {}
+        {BOUNDARY_CONDITION_KEY: identity.boundary} if identity.has_managed_permissions_boundary else {}
     )
     return {
         **group_by_condition_key("aws:resourcetag/", tags),
@@ -277,13 +279,13 @@ def replace_identity(stored: IdentityStore, before: Identity | None, after: Iden
     added = () if after is None else (after,)
     check_policy_sizes(stored, added)
     identities = stored.identities
-    position = len(identities) if before is None else find_position(identities, before)
+    position = len(identities) if before is None else find_index_in_tuple(identities, before)
     return replace(stored, identities=identities[:position] + added + identities[position + 1 :])
 
 
 def check_policy_sizes(stored: IdentityStore, identities: Identities) -> None:
     """Raise ServiceError LimitExceeded if the policies of one of these identities exceed the total size limit."""
-    needs_texts = any(identity.managed or identity.has_managed_boundary for identity in identities)
+    needs_texts = any(identity.managed or identity.has_managed_permissions_boundary for identity in identities)
     texts = index_default_versions(stored.policies) if needs_texts else {}
     for identity in identities:
         size = resolve_managed_policies(identity, texts).total_policy_bytes

@@ -13,7 +13,7 @@ from keystead.core.keys.record import ALIASES_ATTACHMENT, AliasChange, KeyChange
 from keystead.core.keys.specs import MaterialKind, get_material_kind
 from keystead.core.operations import references
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
+from keystead.core.operations.lookup import KeyLookup, LookupOfRequiredKeys
 from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, DeleteAliasRequest, UpdateAliasRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, Region, alias_arn
@@ -22,7 +22,9 @@ RESERVED_ALIAS_PREFIX: Final = "alias/aws/"
 MAX_ALIASES_PER_KEY: Final = 50
 
 
-def identify_target_of_new_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
+def identify_target_of_new_alias(
+    request: CreateAliasRequest, account: AccountId, region: Region
+) -> LookupOfRequiredKeys:
     """Identify the target key of a CreateAlias request. Rejects invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
     return identify_target_key_of_alias(request, account, region)
@@ -35,7 +37,9 @@ def require_not_reserved(name: str) -> None:
         raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED_ALIAS_PREFIX} are reserved.")
 
 
-def identify_target_key_of_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
+def identify_target_key_of_alias(
+    request: CreateAliasRequest, account: AccountId, region: Region
+) -> LookupOfRequiredKeys:
     """Identify the key that a new alias will point to. Rejects invalid alias names.
 
     Reserved names (``alias/aws/...``) are allowed here, because services create their default keys under such names.
@@ -43,12 +47,12 @@ def identify_target_key_of_alias(request: CreateAliasRequest, account: AccountId
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
-    return KeysThatMustExist((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
+    return LookupOfRequiredKeys((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
 
 
 def identify_old_and_new_alias_targets(
     request: UpdateAliasRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Identify the current and the new target key of an UpdateAlias request. Rejects reserved alias names."""
     # Reserved aliases are protected as in CreateAlias. Repointing alias/aws/s3 would send new objects to another key,
     # and exempt that key from permissions boundaries.
@@ -59,16 +63,16 @@ def identify_old_and_new_alias_targets(
             "another key, change the bucket's default key with PutBucketEncryption.",
         )
     current = KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none")
-    return KeysThatMustExist(
+    return LookupOfRequiredKeys(
         (current, KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"))
     )
 
 
 def identify_target_of_deleted_alias(
     request: DeleteAliasRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Return which key to load for DeleteAlias: the key that the alias points to."""
-    return KeysThatMustExist((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
+    return LookupOfRequiredKeys((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
 
 
 def create_alias(

@@ -24,7 +24,7 @@ from keystead.errors import ServiceError
 _MS_PER_SECOND: Final = 1_000
 _MS_PER_MINUTE: Final = 60_000
 _MS_PER_DAY: Final = 86_400_000
-_DEFAULT_PERIOD_MINUTES: Final = 60
+_DEFAULT_AGGREGATION_PERIOD_MINUTES: Final = 60
 _MAX_TIME_RANGE_DAYS: Final = 100
 
 
@@ -56,7 +56,7 @@ def build_event_page_query(request: LookupEventsRequest, account: str) -> EventP
     return EventPageRequest(query, request.next_token or "", request.max_results or MAX_EVENTS_PER_PAGE)
 
 
-def authorize_reading_audit_events(
+def authorize_audit_lookup_query(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed statement that allows the front end to fetch the requested page of audit events.
@@ -69,7 +69,7 @@ def authorize_reading_audit_events(
 
 def build_count_query(request: CountEventsRequest, account: str, now: int) -> CountQuery:
     """Convert a CountEvents request to a query; raises ServiceError if its time range or period is invalid."""
-    minutes = request.period_in_minutes or _DEFAULT_PERIOD_MINUTES
+    minutes = request.period_in_minutes or _DEFAULT_AGGREGATION_PERIOD_MINUTES
     slots_per_period, rest = divmod(minutes * _MS_PER_MINUTE, TIME_SLOT_DURATION_MS)
     if rest:
         raise ServiceError("ValidationException", f"PeriodInMinutes must be a multiple of 15, not {minutes}.")
@@ -97,7 +97,7 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
     )
 
 
-def authorize_counting_audit_events(
+def authorize_audit_count_query(
     context: OperationContext, request: CountEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed statement that allows the front end to request the counts of the specified audit events.

@@ -8,7 +8,7 @@ from keystead.core.operations.context import OperationContext
 from keystead.core.policy.grants import ContextConstraint, Grant, get_grant_operation
 from keystead.core.policy.principals import Principal, parse_grant_principal
 
-BYTES_OF_GRANTS_PER_COST_UNIT: Final = 16
+GRANT_BYTES_DECODED_PER_CPU_STEP: Final = 16
 """Decoding this many bytes of grants costs one step of the evaluation budget."""
 _NO_GRANTS: Final[tuple[Grant, ...]] = ()
 _OperationAndGrantee: TypeAlias = tuple[str, str]
@@ -31,7 +31,7 @@ def load_grants(context: OperationContext, key: VerifiedKeyRecord) -> tuple[KeyG
     Raises ThrottlingException if the limit is exceeded.
     """
     encoded = key.get_attachment(GRANTS_ATTACHMENT)
-    context.authorizer.charge_evaluation_steps(context, len(encoded) // BYTES_OF_GRANTS_PER_COST_UNIT)
+    context.authorizer.charge_evaluation_steps(context, len(encoded) // GRANT_BYTES_DECODED_PER_CPU_STEP)
     return decode_grants(encoded)
 
 

@@ -64,12 +64,12 @@ def derive_grant_id(account: AccountId, key_id: KeyId, request_id: bytes) -> str
     return hash_with_label(DomainSeparationLabel.GRANT_ID, account.encode(), key_id.encode(), request_id).hex()
 
 
-def derive_grant_token_id(proof: bytes) -> str:
+def derive_grant_token_id(request_id: bytes) -> str:
     """Derive a grant token's ID from the unique ID of the authenticated CreateGrant request.
 
     A repeated request for the same grant therefore gets a different grant token.
     """
-    return hash_with_label(DomainSeparationLabel.GRANT_TOKEN, proof).hex()
+    return hash_with_label(DomainSeparationLabel.GRANT_TOKEN, request_id).hex()
 
 
 def validate_grant_tokens(request: Shape) -> None:

@@ -31,7 +31,7 @@ from keystead.core.operations.context import (
     record_signed_request,
 )
 from keystead.core.operations.grant_constraints import parse_grant_constraint
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
+from keystead.core.operations.lookup import KeyLookup, LookupOfRequiredKeys
 from keystead.core.operations.paging import paginate
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.operations.references import KeyIdReference, parse_key_id_reference
@@ -65,12 +65,12 @@ _OPERATIONS_BY_KEY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType
         "ENCAPSULATE_DECAPSULATE": _KEY_PAIR_OPERATIONS | {"Encapsulate", "Decapsulate"},
     }
 )
-_PRINCIPAL_MEMBERS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
+_GRANT_FIELDS_WITH_PRINCIPALS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 
 
 def identify_key_of_grant_to_retire(
     request: shapes.RetireGrantRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Return which key to load for RetireGrant.
 
     The request must specify either a grant token, or a key ID and a grant ID.
@@ -80,11 +80,11 @@ def identify_key_of_grant_to_retire(
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
     if request.key_id is not None:
         _require_grant_id(request.grant_id or "")
-        return KeysThatMustExist((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return LookupOfRequiredKeys((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     token = decode_grant_token(request.grant_token or "")
     if token.region != region:
         raise ServiceError("InvalidGrantTokenException", "The grant token is for a different Region.")
-    return KeysThatMustExist((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
+    return LookupOfRequiredKeys((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
 
 
 def find_named_principals(
@@ -136,11 +136,11 @@ def list_grants(
     return OperationResult(shapes.ListGrantsResponse(grants=entries, next_marker=marker, truncated=marker is not None))
 
 
-def map_grant_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
+def rename_principals_in_grants(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
     """Return a list-of-grants response with ``rename`` applied to each principal, to turn unique IDs into ARNs."""
 
     def rename_grant(grant: dict[str, Any]) -> dict[str, Any]:
-        return grant | {member: rename(grant[member]) for member in _PRINCIPAL_MEMBERS & grant.keys()}
+        return grant | {member: rename(grant[member]) for member in _GRANT_FIELDS_WITH_PRINCIPALS & grant.keys()}
 
     return response | {"Grants": [rename_grant(grant) for grant in response["Grants"]]}
 

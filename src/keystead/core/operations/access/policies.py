@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from keystead.core.keys.record import POLICY_ATTACHMENT, KeyTransaction, VerifiedKeyRecord
-from keystead.core.operations.conditions import ConditionInputs, get_condition_keys_for_setting_policy
+from keystead.core.operations.conditions import ConditionInputs, get_conditions_for_put_key_policy
 from keystead.core.operations.context import (
     ActionOnResource,
     OperationContext,
@@ -12,13 +12,13 @@ from keystead.core.operations.context import (
     build_key_change,
 )
 from keystead.core.operations.paging import paginate
-from keystead.core.operations.signers import require_same_signers
+from keystead.core.operations.signers import reject_change_of_request_signers
 from keystead.core.policy.key_policy import DEFAULT_POLICY_NAME
 from keystead.core.policy.named_principals import PrincipalRenamer, find_policy_principals, rename_principals_in_policy
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
-RAM_POLICY_NAME: Final = "AWS_RAM"
+RESOURCE_ACCESS_MANAGER_POLICY_NAME: Final = "AWS_RAM"
 """The policy that AWS Resource Access Manager attaches to shared keys. No key in Keystead has it."""
 
 
@@ -34,7 +34,7 @@ def get_key_policy(
 ) -> OperationResult:
     """Return the key policy as stored, with unique IDs for principals. The front end later turns them into ARNs."""
     (key,) = keys
-    _require_default_name(request.policy_name)
+    _require_default_policy_name(request.policy_name)
     return OperationResult(
         shapes.GetKeyPolicyResponse(
             policy=key.get_attachment(POLICY_ATTACHMENT).decode(), policy_name=DEFAULT_POLICY_NAME
@@ -52,11 +52,11 @@ def put_key_policy(
 ) -> OperationResult:
     """Replace the key policy."""
     (key,) = keys
-    if request.policy_name == RAM_POLICY_NAME:
+    if request.policy_name == RESOURCE_ACCESS_MANAGER_POLICY_NAME:
         raise ServiceError("ValidationException", "The AWS_RAM policy can only be managed by the RAM service.")
-    _require_default_name(request.policy_name)
+    _require_default_policy_name(request.policy_name)
     policy = validate_key_policy(context, key, request.policy, bypass=request.bypass_policy_lockout_safety_check)
-    require_same_signers(policy, key.metadata.signers)
+    reject_change_of_request_signers(policy, key.metadata.signers)
     return OperationResult(
         None, KeyTransaction((build_key_change(context, key, attachments={POLICY_ATTACHMENT: policy.text.encode()}),))
     )
@@ -74,7 +74,7 @@ def validate_key_policy(
         "kms:PutKeyPolicy",
         key.metadata.arn,
         key,
-        lambda: get_condition_keys_for_setting_policy(ConditionInputs(context.claims, next_request, (key,), 0)),
+        lambda: get_conditions_for_put_key_policy(ConditionInputs(context.claims, next_request, (key,), 0)),
     )
     return context.authorizer.validate_policy(context, access, policy, bypass_lockout_check=bool(bypass))
 
@@ -92,6 +92,6 @@ def list_key_policies(
     )
 
 
-def _require_default_name(name: str | None) -> None:
+def _require_default_policy_name(name: str | None) -> None:
     if name not in (None, DEFAULT_POLICY_NAME):
         raise ServiceError("NotFoundException", "No such policy exists")

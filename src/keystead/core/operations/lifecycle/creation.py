@@ -39,7 +39,7 @@ from keystead.core.operations.context import (
     add_replay_protection_entry,
 )
 from keystead.core.operations.key_store_port import KeyStoreAction
-from keystead.core.operations.signers import validate_new_key_signers
+from keystead.core.operations.signers import validate_request_signers_of_new_key
 from keystead.core.policy.key_policy import build_default_policy
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.key_store_requests import BACKING_KEY_CODEC
@@ -84,7 +84,7 @@ def create_backing_key(
     if request.custom_key_store_id is None:
         return None
     if request.custom_key_store_id == BUILT_IN_KEY_STORE_ID:
-        return _assign_key_to_built_in_key_store(context, metadata)
+        return _build_reference_to_built_in_key_store(context, metadata)
     action = KeyStoreAction(
         task="place",
         account=context.account,
@@ -101,7 +101,7 @@ def create_backing_key(
     return backing_key
 
 
-def _assign_key_to_built_in_key_store(context: OperationContext, metadata: KeyMetadata) -> BackingKey:
+def _build_reference_to_built_in_key_store(context: OperationContext, metadata: KeyMetadata) -> BackingKey:
     """Return a ``BackingKey`` that places a new KMS key in the built-in key store (Keystead's own HSMs).
 
     Raises ServiceError if that key store is not available, or does not support the key's origin.
@@ -143,7 +143,7 @@ def create_key(
         recent=add_replay_protection_entry(context),
     )
     policy = get_initial_policy(context, request, metadata, tags)
-    signers = validate_new_key_signers(context, policy, bypass=request.bypass_policy_lockout_safety_check)
+    signers = validate_request_signers_of_new_key(context, policy, bypass=request.bypass_policy_lockout_safety_check)
     metadata = replace(metadata, signers=signers, store=create_backing_key(context, request, metadata))
     tokens: tuple[KeyTokenChange, ...] = ()
     public_key = b""

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from keystead.core.keys.description import get_material_id_for_response, to_api_timestamp
 from keystead.core.keys.imported import insert_version, remove_expired_material, remove_material
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, KeyChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT, get_material_kind
 from keystead.core.keys.states import get_effective_state
-from keystead.core.keys.vault import ImportToken, NewEncryptedKeyMaterial, PlaintextMaterial
+from keystead.core.keys.vault import EncryptedKeyMaterialToStore, ImportToken, PlaintextMaterial
 from keystead.core.keys.versions import build_key_version
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.preconditions import require_imported_origin
@@ -209,12 +209,12 @@ def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None,
             f"New key material (id: {material.hex()}) cannot be imported into KMS key {metadata.arn}, "
             f"because another key material (id: {metadata.pending.material_id.hex()}) is pending rotation.",
         )
-    return PENDING_VERSION_NUMBER if metadata.versions else _FIRST_KEY_VERSION
+    return PENDING_KEY_VERSION_NUMBER if metadata.versions else _FIRST_KEY_VERSION
 
 
 def _build_imported_version(
     before: KeyVersion | None,
-    new: NewEncryptedKeyMaterial,
+    new: EncryptedKeyMaterialToStore,
     number: int,
     request: shapes.ImportKeyMaterialRequest,
     expires: int,
@@ -231,7 +231,7 @@ def _build_imported_version(
 
 
 def _build_import_change(
-    context: OperationContext, key: VerifiedKeyRecord, version: KeyVersion, new: NewEncryptedKeyMaterial
+    context: OperationContext, key: VerifiedKeyRecord, version: KeyVersion, new: EncryptedKeyMaterialToStore
 ) -> KeyChange:
     fields = insert_version(key.metadata, version)
     if get_effective_state(key.metadata, context.now) == "PendingImport":

@@ -8,7 +8,7 @@ from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import (
     AWS_KMS_ORIGIN,
     are_domain_keys_destroyed,
-    find_domain_keys_that_sealed_material,
+    find_domain_keys_protecting_material,
     find_recipients_of_domain_keys,
 )
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
@@ -119,7 +119,7 @@ def _build_material_entry(
 def _get_material_status(domain: DomainState, metadata: KeyMetadata, version: KeyVersion) -> extension.MaterialStatus:
     if version.removed_from is None:
         return "CURRENT" if version is metadata.newest_version else "DECRYPT_ONLY"
-    domain_keys = find_domain_keys_that_sealed_material(metadata, version, domain, DomainKeyId(version.removed_from))
+    domain_keys = find_domain_keys_protecting_material(metadata, version, domain, DomainKeyId(version.removed_from))
     return (
         "END_COMPLETE"
         if are_domain_keys_destroyed(domain_keys, find_recipients_of_domain_keys(domain, domain_keys))

@@ -26,7 +26,7 @@ from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.rotation import build_rotation_change
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeyToLoadIfPresent
+from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKey, LookupOfRequiredKeys
 from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import build_missing_member_error, build_validation_error
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, expand_key_name, parse_key_reference
@@ -42,7 +42,7 @@ _MATERIAL_ID_PATTERN: Final = re.compile(r"[0-9a-f]{64}")
 """The format of generated key material ids, which callers cannot use as names."""
 
 
-class NewMaterialRequest(Shape, frozen=True, kw_only=True):
+class RequestForNewKeyVersion(Shape, frozen=True, kw_only=True):
     """An internal request to create new key material as a step of another operation."""
 
     key_id: str
@@ -69,9 +69,9 @@ def encrypt_with_chosen_key_version(
     # First, so that a caller who may not encrypt learns nothing of the key's material.
     result = perform_without_usage_tracking(encrypt, context, kms_request, keys)
     (key,) = keys
-    if _uses_current_material(key.metadata, request):
+    if _is_request_for_newest_key_version(key.metadata, request):
         return record_last_use(encrypt.name, context, keys, _build_encrypt_result(result, key.metadata))
-    material = NewMaterialRequest(key_id=kms_request.key_id, key_material_id=request.key_material_id)
+    material = RequestForNewKeyVersion(key_id=kms_request.key_id, key_material_id=request.key_material_id)
     change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
     renewed = build_record_after_change(context, change, key)
     return _build_encrypt_result(
@@ -94,27 +94,27 @@ def create_key_or_add_version(
     alias = AliasName(f"{ALIAS_PREFIX}{request.key_id}")
     if keys:
         metadata = keys[0].metadata
-        material = NewMaterialRequest(key_id=alias, key_material_id=request.key_material_id)
+        material = RequestForNewKeyVersion(key_id=alias, key_material_id=request.key_material_id)
         # First, so that a caller without permission learns nothing of the key.
         change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
         if request.policy is not None:
-            _require_key_has_requested_policy(context, keys[0], request.policy, alias)
+            _reject_key_with_different_policy(context, keys[0], request.policy, alias)
         if request.key_material_id in get_name_and_id_of_material(
             metadata.newest_version
         ):  # a retry after a lost response
             return OperationResult(_build_create_response(metadata))
-        if request.key_material_id and _has_material(metadata, request.key_material_id):
+        if request.key_material_id and _has_key_version_with_name_or_id(metadata, request.key_material_id):
             raise _build_outdated_material_error(metadata, request.key_material_id)
         return OperationResult(
             _build_create_response(build_record_after_change(context, change, keys[0]).metadata), change
         )
     _reject_reserved_name(request.key_material_id)
     kms_request = CreateKeyRequest(description=request.description, policy=request.policy)
-    creation = create_with_alias(create, check_alias, context, kms_request, alias, request.key_material_id or "")
+    creation = create_key_with_alias(create, check_alias, context, kms_request, alias, request.key_material_id or "")
     return OperationResult(_build_create_response(build_record_after_change(context, creation).metadata), creation)
 
 
-def _require_key_has_requested_policy(
+def _reject_key_with_different_policy(
     context: OperationContext, key: VerifiedKeyRecord, policy: str, alias: AliasName
 ) -> None:
     """Raise AlreadyExistsException unless the existing key has the same policy as the request.
@@ -135,13 +135,13 @@ def _require_key_has_requested_policy(
         )
 
 
-def create_with_alias(
+def create_key_with_alias(
     create: Operation,
     check_alias: Operation,
     context: OperationContext,
     request: CreateKeyRequest,
     alias: AliasName,
-    material: str = "",
+    version_name: str = "",
     inherited: Mapping[str, bytes] = NO_ATTACHMENTS,
     successor_of: KeyMetadata | None = None,
 ) -> KeyTransaction:
@@ -153,11 +153,11 @@ def create_with_alias(
     If the new key replaces an old one, as in ReKey, it takes over the old key's access rules. It gets the policy in
     ``inherited``, and requires request signatures from the same public keys as ``successor_of``, the old key.
     """
-    if not context.claims.is_made_via_service:
+    if not context.claims.is_request_on_callers_behalf:
         require_not_reserved(alias)
     (creation,) = _get_transaction_from_result(perform_without_usage_tracking(create, context, request, ())).keys
     metadata = build_record_after_change(context, KeyTransaction((creation,))).metadata
-    version = replace(metadata.newest_version, description=material)
+    version = replace(metadata.newest_version, description=version_name)
     metadata = replace(metadata, versions=(version,))
     if successor_of is not None:
         metadata = replace(metadata, rekeyed_from=successor_of.key_id, signers=successor_of.signers)
@@ -178,23 +178,23 @@ def create_with_alias(
 
 def identify_encryption_key(
     request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Identify the key that a Keystead.Encrypt request uses.
 
     Raises ValidationException if the request has no key ID and the caller has no default key.
     """
     if request.key_id is None:
         raise build_missing_member_error("keyId")
-    return KeysThatMustExist(
+    return LookupOfRequiredKeys(
         (KeyLookup(parse_key_reference(expand_key_name(request.key_id), account, region), "newest"),)
     )
 
 
 def identify_existing_key_by_alias(
     request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
-) -> KeyToLoadIfPresent:
+) -> LookupOfOptionalKey:
     """Identify the key, if any, that already has the alias that a Keystead.CreateKey request asks for."""
-    return KeyToLoadIfPresent(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
+    return LookupOfOptionalKey(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
 
 
 def _get_transaction_from_result(result: OperationResult) -> KeyTransaction:
@@ -207,8 +207,8 @@ def _build_create_response(metadata: KeyMetadata) -> extension.CreateNamedKeyRes
     )
 
 
-def add_named_key_version(
-    context: OperationContext, request: NewMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
+def add_key_version(
+    context: OperationContext, request: RequestForNewKeyVersion, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Add a version to a key, and label the version with the request's KeyMaterialId."""
     (key,) = keys
@@ -220,7 +220,7 @@ def add_named_key_version(
     return OperationResult(None, KeyTransaction((build_rotation_change(context, key, request.key_material_id or ""),)))
 
 
-def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
+def _is_request_for_newest_key_version(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
     """Return True if the request is for the key's newest version, and False if it asks to create a new version.
 
     Raises KeyMaterialSupersededException if the request is for an older version, or if its CurrentKeyMaterialId is not
@@ -229,7 +229,7 @@ def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedE
     requested, newest = request.key_material_id, metadata.newest_version
     if requested is None or requested in get_name_and_id_of_material(newest):
         return True
-    if _has_material(metadata, requested):
+    if _has_key_version_with_name_or_id(metadata, requested):
         raise _build_outdated_material_error(metadata, requested)
     if request.current_key_material_id is None:
         raise ServiceError(
@@ -255,7 +255,7 @@ def get_name_and_id_of_material(version: KeyVersion) -> tuple[str, ...]:
     return (version.description, identifier) if version.description else (identifier,)
 
 
-def _has_material(metadata: KeyMetadata, name: str) -> bool:
+def _has_key_version_with_name_or_id(metadata: KeyMetadata, name: str) -> bool:
     return any(name in get_name_and_id_of_material(version) for version in metadata.versions)
 
 

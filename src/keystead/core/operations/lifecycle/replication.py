@@ -29,11 +29,11 @@ from keystead.core.operations.context import (
     build_key_change,
 )
 from keystead.core.operations.lifecycle.creation import get_initial_policy, omit_empty_values
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeyToLoadIfPresent
+from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKey, LookupOfRequiredKeys
 from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import require_primary
 from keystead.core.operations.references import KEY_RESOURCE_PREFIX, KeyIdReference, parse_key_id_reference
-from keystead.core.operations.signers import require_same_signers, require_signature
+from keystead.core.operations.signers import reject_change_of_request_signers, require_signature
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.replication.applying import build_replicated_version
 from keystead.core.replication.message import AuthorizedRequest, VerifiedMessage, compute_request_digest
@@ -53,7 +53,7 @@ def build_replica_exists_error() -> ServiceError:
     )
 
 
-def start_replicate_key(
+def start_key_replication(
     context: OperationContext, request: shapes.ReplicateKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Start ReplicateKey in the primary's region, and return the message that carries the key material.
@@ -67,7 +67,7 @@ def start_replicate_key(
     ending = set(related.former).intersection(related.unacknowledged)
     if region in {metadata.region, *related.replicas, *ending}:
         raise build_replica_exists_error()
-    message = _build_message_result(context, key, region, makes_replica=True)
+    message = _build_result_for_other_region(context, key, region, makes_replica=True)
     if region in related.offered:
         return message
     former = tuple([other for other in related.former if other != region])
@@ -77,9 +77,9 @@ def start_replicate_key(
 
 def identify_replica_to_replace(
     request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
-) -> KeyToLoadIfPresent:
+) -> LookupOfOptionalKey:
     """Identify the earlier replica, if there is one, in the region where ReplicateKey creates a new replica."""
-    return KeyToLoadIfPresent(_parse_related_key(request.key_id, account, region))
+    return LookupOfOptionalKey(_parse_key_id_for_region(request.key_id, account, region))
 
 
 def make_replica(
@@ -94,7 +94,7 @@ def make_replica(
     already exists in this region, it must be a shredded replica, which is then replaced. ``create`` is the CreateKey
     operation, which is run only to check the caller's permissions.
     """
-    primary = context.replication.read_contents(context.replication_message, context.region).shared
+    primary = context.replication.read_message_contents(context.replication_message, context.region).shared
     # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
     perform_without_usage_tracking(create, context, _build_create_key_request(request, primary), ())
     if any(not key.metadata.shredded for key in keys):
@@ -119,9 +119,9 @@ def _build_create_key_request(
 
 def identify_replica_to_promote(
     request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Identify the replica that an UpdatePrimaryRegion request will make the primary key."""
-    return KeysThatMustExist((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
+    return LookupOfRequiredKeys((KeyLookup(_parse_key_id_for_region(request.key_id, account, region), "none"),))
 
 
 def update_primary_region(
@@ -143,7 +143,7 @@ def update_primary_region(
     if region not in related.replicas:
         raise KeyIdReference(metadata.account, region, metadata.key_id).build_not_found_error()
     if not context.replication_message:
-        return _build_message_result(context, key, region)
+        return _build_result_for_other_region(context, key, region)
     with _verify_received_message(context, request.key_id, region) as replication_message:
         shared = replication_message.contents.shared
     is_primary_there = shared.primary == region
@@ -179,7 +179,7 @@ def accept_promotion_to_primary(
     sender, related = Region(context.claims.region), key.metadata.multi_region
     with _verify_received_message(context, request.key_id, sender) as replication_message:
         remote_edition = replication_message.contents.shared.edition
-    message = _build_message_result(context, key, sender)
+    message = _build_result_for_other_region(context, key, sender)
     if related is None or key.metadata.is_replica:
         return message
     renewed = replace(related, edition=max(related.edition, remote_edition) + 1)
@@ -223,7 +223,7 @@ def _create_replica(
     # Stops a compromised authentication service from replicating a key with signers under a policy of its choice.
     require_signature(context, (VerifiedKeyRecord(metadata, b"", {}, {}),))
     policy = get_initial_policy(context, request, metadata, tags)
-    require_same_signers(policy, metadata.signers)
+    reject_change_of_request_signers(policy, metadata.signers)
     versions = [
         build_replicated_version(context.vault, metadata, version, replication_message.material)
         for version in shared.versions
@@ -294,7 +294,7 @@ def _replace_shredded_replica(
     )
 
 
-def _build_message_result(
+def _build_result_for_other_region(
     context: OperationContext, key: VerifiedKeyRecord, region: Region, *, makes_replica: bool = False
 ) -> OperationResult:
     """Return an operation result that carries a replication message about ``key`` to ``region``.
@@ -318,7 +318,7 @@ def _verify_received_message(context: OperationContext, key_id: str, region: Reg
     contents, claims = replication_message.contents, context.claims
     actual = KeyIdReference(contents.account, contents.sender.region, contents.key_id), contents.request
     expected = (
-        _parse_related_key(key_id, context.account, region),
+        _parse_key_id_for_region(key_id, context.account, region),
         compute_request_digest(claims.body, claims.principal),
     )
     # Stops a front end from reusing another region's authorization for a different key or request, or at a later time.
@@ -328,7 +328,7 @@ def _verify_received_message(context: OperationContext, key_id: str, region: Reg
     return replication_message
 
 
-def _parse_related_key(key_id: str, account: AccountId, region: Region) -> KeyIdReference:
+def _parse_key_id_for_region(key_id: str, account: AccountId, region: Region) -> KeyIdReference:
     """Parse a key ID or key ARN, and return a reference to the key with the same ID in ``region``."""
     arn = parse_arn(key_id)
     return parse_key_id_reference(

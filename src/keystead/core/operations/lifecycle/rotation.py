@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from keystead.core.keys.description import describe_material_expiration, to_api_timestamp
 from keystead.core.keys.imported import remove_expired_material
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.record import KeyChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.states import get_effective_state
 from keystead.core.keys.versions import generate_next_version, promote_pending_version, schedule_rotation
@@ -12,7 +12,7 @@ from keystead.core.operations import preconditions
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.replication.shared import is_pending_material_missing
+from keystead.core.replication.shared import may_any_region_lack_new_key_material
 from keystead.errors import ServiceError
 
 MAX_ON_DEMAND_ROTATIONS: Final = 25
@@ -97,12 +97,12 @@ def _promote_imported_material(context: OperationContext, key: VerifiedKeyRecord
     Raises KMSInvalidStateException unless that material has been imported in every region of the key.
     """
     metadata = remove_expired_material(key.metadata, context.now, context.vault.newest_domain_key)
-    if metadata.pending is None or is_pending_material_missing(metadata):
+    if metadata.pending is None or may_any_region_lack_new_key_material(metadata):
         raise ServiceError(
             "KMSInvalidStateException", f"No available key material pending rotation for the key: {metadata.arn}."
         )
     token, fields = promote_pending_version(context.vault, key, context.now)
-    return build_key_change(context, key, tokens=(token,), removed=(PENDING_VERSION_NUMBER,), **fields)
+    return build_key_change(context, key, tokens=(token,), removed=(PENDING_KEY_VERSION_NUMBER,), **fields)
 
 
 def list_key_rotations(
@@ -165,12 +165,12 @@ def get_key_rotation_status(
             key_rotation_enabled=enabled,
             rotation_period_in_days=metadata.rotation_period if enabled else None,
             next_rotation_date=to_api_timestamp(metadata.rotation_due) if enabled else None,
-            on_demand_rotation_start_date=_get_on_demand_start_date(metadata),
+            on_demand_rotation_start_date=_get_start_of_on_demand_rotation(metadata),
         )
     )
 
 
-def _get_on_demand_start_date(metadata: KeyMetadata) -> float | None:
+def _get_start_of_on_demand_rotation(metadata: KeyMetadata) -> float | None:
     """Return when the pending on-demand rotation started, or None.
 
     Pending imported material does not count, because its rotation has not been requested yet.
@@ -195,7 +195,9 @@ def _build_rotation_entry(metadata: KeyMetadata, version: KeyVersion) -> shapes.
 def _get_material_state(metadata: KeyMetadata, version: KeyVersion) -> shapes.KeyMaterialState:
     if version is metadata.pending:
         return (
-            "PENDING_MULTI_REGION_IMPORT_AND_ROTATION" if is_pending_material_missing(metadata) else "PENDING_ROTATION"
+            "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"
+            if may_any_region_lack_new_key_material(metadata)
+            else "PENDING_ROTATION"
         )
     return "CURRENT" if version is metadata.newest_version else "NON_CURRENT"
 

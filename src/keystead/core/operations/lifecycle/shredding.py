@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedKey, SealingKeyRecord
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedDomainKey, SealingKeyRecord
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
     DAY_MS,
@@ -17,8 +17,8 @@ from keystead.core.keys.metadata import (
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.scheduled_deletion import (
     build_alias_removals,
-    build_empty_aliases_and_grants,
-    build_shredded_key_fields,
+    build_metadata_update_for_shredding,
+    build_removal_of_aliases_and_grants,
 )
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, require_not_suspended
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
@@ -48,7 +48,10 @@ def shred_key(
 def mark_key_for_shredding(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
     change = build_key_change(
-        context, key, attachments=build_empty_aliases_and_grants(key.metadata), **build_shredded_key_fields(marked)
+        context,
+        key,
+        attachments=build_removal_of_aliases_and_grants(key.metadata),
+        **build_metadata_update_for_shredding(marked),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
@@ -107,13 +110,13 @@ def describe_shredding(
             marked_date=to_api_timestamp(metadata.shredded) if metadata.shredded else None,
             domain_version=context.domain.version,
             materials=[
-                _build_material_entry(version, progress.token_domain_keys[version.number])
+                _describe_shredding_of_key_version(version, progress.token_domain_keys[version.number])
                 for version in metadata.all_versions
             ],
             awaited_domain_keys=_list_domain_keys_still_to_drop(progress),
             awaited_region=progress.awaited_region,
             given_up_region=progress.given_up_region,
-            holders=[describe_domain_key_holder(holder) for holder in progress.holders],
+            holders=[describe_sealing_key_for_response(holder) for holder in progress.holders],
             **_describe_scheduled_shredding(metadata),
         )
     )
@@ -149,8 +152,10 @@ def _list_domain_keys_still_to_drop(progress: ShreddingProgress) -> list[str]:
     return sorted(key.hex() for key in domain_key_ids)
 
 
-def _build_material_entry(version: KeyVersion, domain_key: DomainKeyEntry | DroppedKey) -> extension.MaterialShredding:
-    dropped = domain_key.dropped_version if isinstance(domain_key, DroppedKey) else None
+def _describe_shredding_of_key_version(
+    version: KeyVersion, domain_key: DomainKeyEntry | DroppedDomainKey
+) -> extension.MaterialShredding:
+    dropped = domain_key.dropped_version if isinstance(domain_key, DroppedDomainKey) else None
     return extension.MaterialShredding(
         key_material_id=version.material_id.hex(),
         domain_key_id=domain_key.id.hex(),
@@ -159,13 +164,13 @@ def _build_material_entry(version: KeyVersion, domain_key: DomainKeyEntry | Drop
     )
 
 
-def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension.DomainKeyStatus:
-    if isinstance(domain_key, DroppedKey):
+def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedDomainKey) -> extension.DomainKeyStatus:
+    if isinstance(domain_key, DroppedDomainKey):
         return "DROPPED"
     return "RETIRED" if domain_key.status is DomainKeyStatus.RETIRED else "ACTIVE"
 
 
-def describe_domain_key_holder(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
+def describe_sealing_key_for_response(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
     """Describe a sealing key, the key pair with which a security module receives domain keys, for an API response."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),

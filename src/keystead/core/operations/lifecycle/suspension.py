@@ -11,17 +11,17 @@ from msgspec.structs import replace
 from keystead.core.domain.state import DomainKeyEntry
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
-    MATERIAL_ONLY_WITH_OWNER_MARKER,
-    MATERIAL_SENT_TO_OWNER_MARKER,
+    MARKER_MATERIAL_SENT_TO_OWNER,
+    MARKER_OWNER_HAS_ONLY_COPY,
     KeyMetadata,
     Suspension,
 )
 from keystead.core.keys.next_state import update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
-from keystead.core.keys.shredding import compute_suspension_progress, require_suspendable
+from keystead.core.keys.shredding import compute_progress_of_suspending_key, require_suspendable
 from keystead.core.keys.states import get_effective_state
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
-from keystead.core.operations.lifecycle.shredding import describe_domain_key_holder
+from keystead.core.operations.lifecycle.shredding import describe_sealing_key_for_response
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import FormatError, SealError, ServiceError
@@ -45,7 +45,7 @@ def suspend_key(
         )
     require_suspendable(key.metadata)
     try:
-        locked = context.vault.suspend(key, request.public_key)
+        locked = context.vault.suspend_key(key, request.public_key)
     except FormatError as error:
         raise build_validation_error(f"PublicKey is {error}") from None
     suspended = Suspension(context.now, locked.holder, locked.lock, context.vault.newest_domain_key)
@@ -67,12 +67,12 @@ def _build_suspend_response(
 ) -> extension.SuspendKeyResponse:
     return extension.SuspendKeyResponse(
         key_id=metadata.arn,
-        suspension_status=compute_suspension_progress(metadata, context.domain).status,
+        suspension_status=compute_progress_of_suspending_key(metadata, context.domain).status,
         suspended_date=to_api_timestamp(suspended.since),
     )
 
 
-def hand_over_key(
+def hand_over_key_to_owner(
     context: OperationContext, _request: extension.HandOverKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Suspend a key by giving its encrypted material to its owner. Keystead retains the secrets that decrypt it.
@@ -81,8 +81,8 @@ def hand_over_key(
     """
     (key,) = keys
     suspended = key.metadata.suspended
-    if suspended is not None and suspended.lock == MATERIAL_SENT_TO_OWNER_MARKER:
-        sealed_key = context.vault.key_handover_service.reproduce_material_sent_to_owner(key)
+    if suspended is not None and suspended.lock == MARKER_MATERIAL_SENT_TO_OWNER:
+        sealed_key = context.vault.key_handover_service.get_material_sent_to_owner(key)
         # The sealed key differs from the first one if a version's material was destroyed or discarded in the meantime.
         suspended = replace(suspended, holder=sha256(sealed_key))
         change = build_key_change(context, key, suspended=suspended)
@@ -90,7 +90,7 @@ def hand_over_key(
         require_suspendable(key.metadata)
         sealed_key, tokens = structs.astuple(context.vault.key_handover_service.encrypt_material_for_owner(key))
         suspended = Suspension(
-            context.now, sha256(sealed_key), MATERIAL_SENT_TO_OWNER_MARKER, context.vault.newest_domain_key
+            context.now, sha256(sealed_key), MARKER_MATERIAL_SENT_TO_OWNER, context.vault.newest_domain_key
         )
         change = build_key_change(
             context, key, tokens=tokens, suspended=suspended, **update_digests_of_wrapped_material(key.metadata, tokens)
@@ -114,7 +114,7 @@ def confirm_owner_has_key_material(
     """
     (key,) = keys
     suspended = key.metadata.suspended
-    if suspended is None or not suspended.is_handed_over:
+    if suspended is None or not suspended.is_material_handed_to_owner:
         raise ServiceError(
             "KMSInvalidStateException",
             f"There is nothing to confirm for {key.metadata.arn}. Call HandOverKey before ConfirmHandover.",
@@ -126,9 +126,9 @@ def confirm_owner_has_key_material(
             "Call HandOverKey again to get the current SealedKey"
         )
     change = None
-    if suspended.lock == MATERIAL_SENT_TO_OWNER_MARKER:
+    if suspended.lock == MARKER_MATERIAL_SENT_TO_OWNER:
         tokens = context.vault.key_handover_service.discard_material_sent_to_owner(key)
-        suspended = replace(suspended, lock=MATERIAL_ONLY_WITH_OWNER_MARKER, domain_key=context.vault.newest_domain_key)
+        suspended = replace(suspended, lock=MARKER_OWNER_HAS_ONLY_COPY, domain_key=context.vault.newest_domain_key)
         fields = update_digests_of_wrapped_material(key.metadata, tokens)
         change = KeyTransaction((build_key_change(context, key, tokens=tokens, suspended=suspended, **fields),))
     return OperationResult(
@@ -147,7 +147,7 @@ def reinstate_key(
     (key,) = keys
     if key.metadata.suspended is None:
         raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not suspended.")
-    if key.metadata.suspended.is_handed_over:
+    if key.metadata.suspended.is_material_handed_to_owner:
         tokens = _restore_material_returned_by_owner(context, key, key.metadata.suspended, request)
     else:
         with _get_suspension_key(context, key.metadata.suspended, request) as lock_key:
@@ -175,7 +175,7 @@ def _restore_material_returned_by_owner(
     """
     if request.sealed_key is None or sha256(request.sealed_key) != suspended.holder:
         raise build_validation_error("SealedKey must be the sealed key that HandOverKey returned")
-    return context.vault.key_handover_service.restore_material_returned_by_owner(key, request.sealed_key)
+    return context.vault.key_handover_service.restore_key_material_from_owners_copy(key, request.sealed_key)
 
 
 def _get_suspension_key(
@@ -206,7 +206,7 @@ def describe_suspension(
     material, for example in backups, may still be readable without that secret. While they are, the status is pending.
     """
     (key,) = keys
-    progress, suspended = compute_suspension_progress(key.metadata, context.domain), key.metadata.suspended
+    progress, suspended = compute_progress_of_suspending_key(key.metadata, context.domain), key.metadata.suspended
     return OperationResult(
         extension.DescribeSuspensionResponse(
             key_id=key.metadata.arn,
@@ -216,7 +216,7 @@ def describe_suspension(
             **_build_reinstatement_fields(suspended),
             domain_version=context.domain.version,
             awaited_domain_keys=[entry.id.hex() for entry in progress.domain_keys if isinstance(entry, DomainKeyEntry)],
-            holders=[describe_domain_key_holder(holder) for holder in progress.holders],
+            holders=[describe_sealing_key_for_response(holder) for holder in progress.holders],
         )
     )
 
@@ -226,6 +226,6 @@ def _build_reinstatement_fields(suspended: Suspension | None) -> dict[str, Any]:
     if suspended is None:
         return {}
     digest = suspended.holder.hex()
-    if suspended.is_handed_over:
-        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == MATERIAL_ONLY_WITH_OWNER_MARKER}
+    if suspended.is_material_handed_to_owner:
+        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == MARKER_OWNER_HAS_ONLY_COPY}
     return {"public_key_digest": digest, "lock": suspended.lock}

@@ -14,7 +14,7 @@ from keystead.core.operations.context import (
     build_record_after_change,
 )
 from keystead.core.operations.lifecycle.last_usage import record_last_use
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeysToLoadIfPresent, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKeys, LookupOfRequiredKeys, TokenSelector
 from keystead.core.operations.operation import LookupPlanner, Operation, authorize_request
 from keystead.core.operations.preconditions import (
     build_missing_member_error,
@@ -30,7 +30,7 @@ from keystead.primitives.secret import wipe
 
 MAX_BATCH_KEYS: Final = 64
 """The number of different keys that one batch may name."""
-OVERRUN_FACTOR_TO_FINISH_BATCH: Final = 1.5
+TIME_LIMIT_MULTIPLIER_NEAR_END_OF_BATCH: Final = 1.5
 """A module runs a batch in time slices. A slice may run this many times longer if few items are left, because starting
 another slice also costs time.
 """
@@ -102,7 +102,7 @@ def make_key_selector_for_batch(operation: Operation, build_requests: ItemReques
     The function skips invalid key IDs. Each of those fails only its own item, when the batch runs.
     """
 
-    def lookup(batch: Any, account: AccountId, region: Region) -> KeysToLoadIfPresent:  # noqa: ANN401, one of the batches
+    def lookup(batch: Any, account: AccountId, region: Region) -> LookupOfOptionalKeys:  # noqa: ANN401, one of the batches
         tokens: dict[KeyReference, TokenSelector] = {}
         different = {_get_key_selector(item): item for item in batch.items}.values()
         for request in build_requests(batch, different):
@@ -114,7 +114,7 @@ def make_key_selector_for_batch(operation: Operation, build_requests: ItemReques
             raise build_validation_error(f"A batch can name at most {MAX_BATCH_KEYS} keys")
         # Request the same key versions for every reference, because two references may name the same key.
         token = next(iter(tokens.values())) if len(set(tokens.values())) == 1 else "all"
-        return KeysToLoadIfPresent(tuple([KeyLookup(reference, token) for reference in tokens]))
+        return LookupOfOptionalKeys(tuple([KeyLookup(reference, token) for reference in tokens]))
 
     return lookup
 
@@ -140,7 +140,9 @@ def perform_batch(
             for item, request in zip(items, build_requests(batch, items), strict=True):
                 results.append(permitted_items.perform(_get_key_selector(item), request))
                 remaining = len(items) - len(results)
-                if remaining and part.is_over(1 if 2 * remaining > len(results) else OVERRUN_FACTOR_TO_FINISH_BATCH):
+                if remaining and part.is_over(
+                    1 if 2 * remaining > len(results) else TIME_LIMIT_MULTIPLIER_NEAR_END_OF_BATCH
+                ):
                     break
     except Exception:
         for secret in _iter_secrets(results):
@@ -238,7 +240,7 @@ class _BatchRunner:
             key = self._find_key(key_lookup.reference)
             if key is not None:
                 keys.append(key)
-            elif isinstance(needed, KeysThatMustExist):
+            elif isinstance(needed, LookupOfRequiredKeys):
                 return self._operation.build_not_found_error(request, context.claims, key_index, key_lookup.reference)
         return tuple(keys)
 
@@ -267,7 +269,7 @@ def _get_key_selector(item: Any) -> Hashable:  # noqa: ANN401, an item of any ba
 
 def _identify_keys_needed_by_item(
     operation: Operation, request: ItemRequest, account: AccountId, region: Region
-) -> KeysThatMustExist | KeysToLoadIfPresent | ServiceError:
+) -> LookupOfRequiredKeys | LookupOfOptionalKeys | ServiceError:
     """Return which keys to load for one item of a batch, or the item's error if it specifies no valid key."""
     if getattr(request, "key_id", None) == PLACEHOLDER_FOR_OMITTED_KEY_ID:
         return build_missing_member_error("keyId")
@@ -275,7 +277,7 @@ def _identify_keys_needed_by_item(
         lookup = operation.lookup(request, account, region)
     except ServiceError as error:
         return error
-    return lookup if isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent) else KeysThatMustExist()
+    return lookup if isinstance(lookup, LookupOfRequiredKeys | LookupOfOptionalKeys) else LookupOfRequiredKeys()
 
 
 def _iter_secrets(results: Iterable[_ItemResult]) -> Iterator[bytearray]:
@@ -317,13 +319,13 @@ def _group_audit_data_by_keys(results: Iterable[_ItemResult]) -> tuple[AuditData
         same.append(item_result)
     return tuple(
         [
-            AuditDataForBatchItems(keys, tuple(map(_get_audited_context, found)), _format_failures(found))
+            AuditDataForBatchItems(keys, tuple(map(_get_encryption_context_for_audit, found)), _format_failures(found))
             for keys, found in by_keys.items()
         ]
     )
 
 
-def _get_audited_context(item: _ItemResult) -> Mapping[str, str]:
+def _get_encryption_context_for_audit(item: _ItemResult) -> Mapping[str, str]:
     """Return the encryption context to record in the audit trail for a batch item.
 
     The result is empty if the item failed and its encryption context exceeds the size limit.

@@ -34,9 +34,9 @@ def generate_encrypted_secret(
 ) -> tuple[bytearray, bytes]:
     """Return new random bytes, in a buffer that the caller wipes, and their ciphertext."""
     if key.metadata.external_backing_key is None:
-        return _generate_and_encrypt(context, key, size, encryption_context)
+        return _generate_and_encrypt_data_key(context, key, size, encryption_context)
     response = _encrypt_in_custom_key_store(
-        context, key, lambda: _wipe_plaintext(*_generate_and_encrypt(context, key, size, encryption_context))
+        context, key, lambda: _wipe_plaintext(*_generate_and_encrypt_data_key(context, key, size, encryption_context))
     )
     return context.vault.decrypt(key, CiphertextBlob.decode(response.sent), encryption_context), _encode_outer_blob(
         key, response
@@ -95,7 +95,7 @@ def _encode_outer_blob(key: VerifiedKeyRecord, response: KeyStoreResult) -> byte
     return KeyStoreCiphertextBlob(key.metadata.key_id, inner.version, response.content).encode()
 
 
-def _generate_and_encrypt(
+def _generate_and_encrypt_data_key(
     context: OperationContext, key: VerifiedKeyRecord, size: int, encryption_context: Mapping[str, str]
 ) -> tuple[bytearray, bytes]:
     plaintext = context.vault.generate_random(size)

@@ -11,7 +11,7 @@ from keystead.core.keys.metadata import KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
+from keystead.core.operations.lookup import KeyLookup, LookupOfRequiredKeys
 from keystead.core.operations.preconditions import (
     build_dry_run_error,
     build_missing_member_error,
@@ -35,8 +35,8 @@ from keystead.core.protocols.aws_json.shapes import (
 )
 from keystead.core.tokens.ciphertext_blob import (
     CiphertextBlob,
+    ForwardedEncryptionContext,
     KeyStoreCiphertextBlob,
-    ServiceEncryptionContext,
     decode_any_blob,
 )
 from keystead.errors import FormatError, SealError, ServiceError
@@ -120,17 +120,19 @@ def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCipher
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def identify_keys_needed_by_decrypt(request: DecryptRequest, account: AccountId, region: Region) -> KeysThatMustExist:
+def identify_keys_needed_by_decrypt(
+    request: DecryptRequest, account: AccountId, region: Region
+) -> LookupOfRequiredKeys:
     """Return which key to load for Decrypt: the key under which the ciphertext was encrypted."""
-    return KeysThatMustExist((identify_decryption_key(get_decrypt_parameters(request), account, region),))
+    return LookupOfRequiredKeys((identify_decryption_key(get_decrypt_parameters(request), account, region),))
 
 
 def identify_keys_needed_by_reencrypt(
     request: ReEncryptRequest, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Return which keys to load for ReEncrypt: the source key and the destination key."""
     source = identify_decryption_key(get_reencrypt_source_parameters(request), account, region)
-    return KeysThatMustExist(
+    return LookupOfRequiredKeys(
         (source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest"))
     )
 
@@ -185,10 +187,10 @@ def _decrypt_customer_or_service_data(
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")
     except ServiceError as error:
-        cannot_be_service_data = not source.context or isinstance(source.context, ServiceEncryptionContext)
+        cannot_be_service_data = not source.context or isinstance(source.context, ForwardedEncryptionContext)
         if error.code != "InvalidCiphertextException" or cannot_be_service_data:
             raise
-    service_source = replace(source, context=ServiceEncryptionContext(source.context or {}))
+    service_source = replace(source, context=ForwardedEncryptionContext(source.context or {}))
     return decrypt_ciphertext(context, service_source, key, "Decrypt")
 
 

@@ -8,8 +8,8 @@ from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, Verifi
 from keystead.core.operations import conditions
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
-from keystead.core.operations.lifecycle.named_material import create_with_alias
-from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeysToLoadIfPresent
+from keystead.core.operations.lifecycle.named_material import create_key_with_alias
+from keystead.core.operations.lookup import KeyLookup, LookupOfOptionalKeys, LookupOfRequiredKeys
 from keystead.core.operations.operation import Operation, must_hide_key_existence, perform_without_usage_tracking
 from keystead.core.operations.references import AliasReference, expand_key_name, parse_key_reference
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
@@ -30,11 +30,11 @@ class PermissionCheckOnSourceKey(Shape, frozen=True, kw_only=True):
     is_protected_alike: bool = True
 
 
-def identify_source_key_to_authorize(
+def identify_key_for_permission_check(
     request: PermissionCheckOnSourceKey, account: AccountId, region: Region
-) -> KeysThatMustExist:
+) -> LookupOfRequiredKeys:
     """Identify the key that encrypted the ciphertext. ReKey checks the caller's permissions on this key first."""
-    return KeysThatMustExist((_identify_source_key(request, request.key_id, account, region),))
+    return LookupOfRequiredKeys((_identify_source_key(request, request.key_id, account, region),))
 
 
 def get_permissions_needed_on_source_key(request: PermissionCheckOnSourceKey) -> RequiredPermissions:
@@ -57,11 +57,11 @@ def get_condition_keys_for_source_key(
 
 def identify_keys_needed_by_rekey(
     request: extension.ReKeyRequest, account: AccountId, region: Region
-) -> KeysToLoadIfPresent:
+) -> LookupOfOptionalKeys:
     """Identify the source key of a ReKey request, and its destination key, which may not exist yet."""
     old = _identify_source_key(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
-    return KeysToLoadIfPresent(
+    return LookupOfOptionalKeys(
         tuple([KeyLookup(reference, "all") for reference in named])
     )  # both may name the same key
 
@@ -98,7 +98,7 @@ def rekey(
         encryption_context=request.encryption_context,
         new_key="" if new is None else new.metadata.arn,
         is_protected_alike=old is None
-        or _is_new_key_as_strict_as_old(old.metadata, None if new is None else new.metadata),
+        or _is_new_key_equally_protected(old.metadata, None if new is None else new.metadata),
     )
     if old is None:
         raise release.build_not_found_error(release_request, context.claims, 0, lookups[0].reference)
@@ -112,7 +112,7 @@ def rekey(
         tags = [
             shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in decode_tags(old.get_attachment(TAGS_ATTACHMENT))
         ]
-        change = create_with_alias(
+        change = create_key_with_alias(
             create,
             check_alias,
             context,
@@ -148,12 +148,12 @@ def _build_request_to_create_new_key(old: KeyMetadata, tags: list[shapes.Tag] | 
     request = shapes.CreateKeyRequest(tags=tags or None)
     return (
         replace(request, origin=old.origin, custom_key_store_id=BUILT_IN_KEY_STORE_ID)
-        if old.is_in_domain_hsms
+        if old.is_in_built_in_key_store
         else request
     )
 
 
-def _is_new_key_as_strict_as_old(old: KeyMetadata, new: KeyMetadata | None) -> bool:
+def _is_new_key_equally_protected(old: KeyMetadata, new: KeyMetadata | None) -> bool:
     """Whether everyone who can decrypt with the new key can already decrypt with the old key.
 
     ``new`` is None if the new key has yet to be created. Policy statements that apply to only one key ARN are ignored.
@@ -172,10 +172,10 @@ def _is_new_key_as_strict_as_old(old: KeyMetadata, new: KeyMetadata | None) -> b
             _build_request_to_create_new_key(old)
         ) == conditions.get_key_attribute_conditions(old)
     is_successor = (new.account, new.rekeyed_from) == (old.account, old.key_id) and not new.grants
-    return is_successor and _get_protection_attributes(new) == _get_protection_attributes(old)
+    return is_successor and _get_access_control_settings_of_key(new) == _get_access_control_settings_of_key(old)
 
 
-def _get_protection_attributes(key: KeyMetadata) -> tuple[object, ...]:
+def _get_access_control_settings_of_key(key: KeyMetadata) -> tuple[object, ...]:
     """Return the key's policy, the attributes that policies can test, and its key store."""
     return key.policy, key.tags, conditions.get_key_attribute_conditions(key), _get_key_store_id(key)
 
@@ -190,7 +190,7 @@ def _identify_source_key(
     source = DecryptionParameters(
         request.ciphertext_blob,
         request.encryption_context,
-        _expand_key_name_to_alias(key_id),
+        _add_alias_prefix_if_needed(key_id),
         None,
         ignored=False,
         key_member="oldKeyId",
@@ -198,7 +198,7 @@ def _identify_source_key(
     return identify_decryption_key(source, account, region)
 
 
-def _expand_key_name_to_alias(key_id: str | None) -> str | None:
+def _add_alias_prefix_if_needed(key_id: str | None) -> str | None:
     return key_id and expand_key_name(key_id)
 
 
@@ -206,7 +206,7 @@ def _build_reencrypt_request(request: extension.ReKeyRequest) -> shapes.ReEncryp
     return shapes.ReEncryptRequest(
         ciphertext_blob=request.ciphertext_blob,
         source_encryption_context=request.encryption_context,
-        source_key_id=_expand_key_name_to_alias(request.old_key_id),
+        source_key_id=_add_alias_prefix_if_needed(request.old_key_id),
         destination_key_id=expand_key_name(request.new_key_id),
         destination_encryption_context=request.encryption_context,
     )

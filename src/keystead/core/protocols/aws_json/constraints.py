@@ -10,7 +10,7 @@ from msgspec import inspect
 
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 
-ALWAYS_ACCEPTED_BODY_BYTES: Final = 128 * 1024
+MIN_BODY_SIZE_LIMIT_BYTES: Final = 128 * 1024
 """Every operation accepts a body of this size. It is enough for nearly all, with whitespace and unknown members."""
 
 MAX_REQUEST_BODY_BYTES: Final = 1024 * 1024
@@ -21,13 +21,13 @@ under the service model.
 ASSUMED_MAX_FIELD_BYTES: Final = 64 * 1024
 """Allowance for a member without a limit in the model, such as an encryption context. Service limits are far lower."""
 
-BYTES_PER_CHARACTER: Final = 2
+ASSUMED_JSON_BYTES_PER_CHARACTER: Final = 2
 """Quotes, backslashes and line ends, which are frequent in policies, take two bytes in JSON."""
 
 JSON_PUNCTUATION_ALLOWANCE_BYTES: Final = 8
 """Allowance for the quotes, colon, comma and spaces around one member or element."""
 
-MAX_SCALAR_BYTES: Final = 64
+ASSUMED_MAX_JSON_SCALAR_BYTES: Final = 64
 """Allowance for a number, boolean or enum value."""
 NOT_NULL_CONSTRAINT: Final = "Member must not be null"
 
@@ -40,7 +40,7 @@ def get_body_limit(operation: str) -> int:
     bytes for each character of a string. It never exceeds MAX_REQUEST_BODY_BYTES.
     """
     return min(
-        max(ALWAYS_ACCEPTED_BODY_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
+        max(MIN_BODY_SIZE_LIMIT_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
         MAX_REQUEST_BODY_BYTES,
     )
 
@@ -57,11 +57,11 @@ def _estimate_max_bytes(declared: inspect.Type) -> int:
         case inspect.BytesType(max_length=int(max_length)):
             return 4 * (max_length // 3 + 1)
         case inspect.StrType(max_length=int(max_length)):
-            return BYTES_PER_CHARACTER * max_length
+            return ASSUMED_JSON_BYTES_PER_CHARACTER * max_length
         case inspect.ListType() | inspect.DictType() | inspect.BytesType() | inspect.StrType():
             return ASSUMED_MAX_FIELD_BYTES
         case _:
-            return MAX_SCALAR_BYTES
+            return ASSUMED_MAX_JSON_SCALAR_BYTES
 
 
 class MemberType(msgspec.Struct, frozen=True):

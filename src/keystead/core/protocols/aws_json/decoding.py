@@ -14,8 +14,8 @@ from keystead.core.protocols.aws_json.validation import DECODE_ERRORS, decode_st
 from keystead.errors import ServiceError
 
 # Letters before the padding whose unused bits are zero, as canonical base64 requires (RFC 4648, section 3.5).
-_VALID_BEFORE_SINGLE_BASE64_PADDING: Final = b"AEIMQUYcgkosw048"
-_VALID_BEFORE_DOUBLE_BASE64_PADDING: Final = b"AQgw"
+_BASE64_CHARS_BEFORE_SINGLE_PADDING: Final = b"AEIMQUYcgkosw048"
+_BASE64_CHARS_BEFORE_DOUBLE_PADDING: Final = b"AQgw"
 _PAD, _QUOTE, _BACKSLASH = b'="\\'  # integers, because bytes.find is three times as fast with them
 _MAX_BASE64_VALUES_TO_CHECK: Final = 1_024
 """Enough for the largest batch. A body with more base64 paddings goes to the strict decoder."""
@@ -74,9 +74,9 @@ def _may_have_noncanonical_base64(body: bytes) -> bool:
             return True
         checked += 1
         if body[pad_position + 1] == _PAD:
-            if body[pad_position - 1] not in _VALID_BEFORE_DOUBLE_BASE64_PADDING and body[pad_position + 2] == _QUOTE:
+            if body[pad_position - 1] not in _BASE64_CHARS_BEFORE_DOUBLE_PADDING and body[pad_position + 2] == _QUOTE:
                 return True
-        elif body[pad_position - 1] not in _VALID_BEFORE_SINGLE_BASE64_PADDING and body[pad_position + 1] == _QUOTE:
+        elif body[pad_position - 1] not in _BASE64_CHARS_BEFORE_SINGLE_PADDING and body[pad_position + 1] == _QUOTE:
             return True
         pad_position = body.find(_PAD, pad_position + 2)
     return False

@@ -49,7 +49,7 @@ Value: TypeAlias = "str | Mapping[str, Value] | Sequence[Value]"
 S = TypeVar("S", bound=Shape)
 
 
-class QueryForm(msgspec.Struct, frozen=True):
+class DecodedQueryRequest(msgspec.Struct, frozen=True):
     """A decoded request. ``repr`` omits the parameters, because some are secret."""
 
     service: str
@@ -62,7 +62,7 @@ class QueryForm(msgspec.Struct, frozen=True):
         return f"Form({self.service}:{self.action})"
 
 
-def decode(body: bytes) -> QueryForm:
+def decode(body: bytes) -> DecodedQueryRequest:
     """Decode a request body.
 
     Raises ServiceError InvalidAction if the action is missing or the API version is unknown, or ValidationError if the
@@ -80,7 +80,7 @@ def decode(body: bytes) -> QueryForm:
     action, version = values.pop("Action", ""), values.pop("Version", "")
     for service, known_version in API_VERSIONS.items():
         if version == known_version and action:
-            return QueryForm(service, action, _nest_parameters(values))
+            return DecodedQueryRequest(service, action, _nest_parameters(values))
     raise ServiceError("InvalidAction", "The request must have an Action and a supported Version of STS or IAM.")
 
 
@@ -133,7 +133,7 @@ def _convert_lists(value: object) -> Value:
     return [_convert_lists(members[index]) for index in indexes]
 
 
-def convert_parameters(form: QueryForm, shape: type[S]) -> S:
+def convert_parameters(form: DecodedQueryRequest, shape: type[S]) -> S:
     """Convert the parameters to the request shape of the service model; raises ServiceError ValidationError.
 
     An unknown parameter is rejected rather than ignored, because it might be meant to restrict the request.

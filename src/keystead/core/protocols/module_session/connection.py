@@ -29,7 +29,7 @@ class ConnectionState(StrEnum):
     CLOSED = "closed"
 
 
-class ConnectionTransition(StrEnum):
+class ConnectionStateChange(StrEnum):
     """An event that changes the state of a connection."""
 
     ATTACH = "attach"
@@ -38,20 +38,20 @@ class ConnectionTransition(StrEnum):
     END = "end"
 
 
-TRANSITIONS: Final[Mapping[tuple[ConnectionState, ConnectionTransition], ConnectionState]] = {
-    (ConnectionState.GREETED, ConnectionTransition.ATTACH): ConnectionState.ATTACHED,
-    (ConnectionState.GREETED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
-    (ConnectionState.GREETED, ConnectionTransition.END): ConnectionState.CLOSED,
-    (ConnectionState.ATTACHED, ConnectionTransition.FRAME): ConnectionState.ATTACHED,
-    (ConnectionState.ATTACHED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
-    (ConnectionState.ATTACHED, ConnectionTransition.END): ConnectionState.CLOSED,
-    (ConnectionState.CLOSED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
-    (ConnectionState.CLOSED, ConnectionTransition.END): ConnectionState.CLOSED,
+TRANSITIONS: Final[Mapping[tuple[ConnectionState, ConnectionStateChange], ConnectionState]] = {
+    (ConnectionState.GREETED, ConnectionStateChange.ATTACH): ConnectionState.ATTACHED,
+    (ConnectionState.GREETED, ConnectionStateChange.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.GREETED, ConnectionStateChange.END): ConnectionState.CLOSED,
+    (ConnectionState.ATTACHED, ConnectionStateChange.FRAME): ConnectionState.ATTACHED,
+    (ConnectionState.ATTACHED, ConnectionStateChange.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.ATTACHED, ConnectionStateChange.END): ConnectionState.CLOSED,
+    (ConnectionState.CLOSED, ConnectionStateChange.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.CLOSED, ConnectionStateChange.END): ConnectionState.CLOSED,
 }
 """Any other transition is rejected, such as a second attach, or a frame before the attach."""
 
 
-class SessionOwner(msgspec.Struct, frozen=True, kw_only=True):
+class SessionOperatorAndExpiry(msgspec.Struct, frozen=True, kw_only=True):
     """The operator of a session and its expiry, read from the encrypted token that contains the session key."""
 
     operator: OperatorId
@@ -70,16 +70,18 @@ class ModuleSideConnection:
         """Start with the greeting that was sent."""
         self.greeting = greeting
         self.state = ConnectionState.GREETED
-        self._owner: SessionOwner | None = None
+        self._owner: SessionOperatorAndExpiry | None = None
         self._frames: FrameSenderAndReceiver | None = None
 
-    def attach_session(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
+    def attach_session(
+        self, attach: Attach, owner: SessionOperatorAndExpiry, session_key: Buffer, now: int
+    ) -> AttachResponse:
         """Attach a session to the connection.
 
         Raises AlreadyAttached if the connection has a session or is closed. Raises WrongOperator if the session belongs
         to another operator, and SessionExpired if it has expired.
         """
-        after = TRANSITIONS.get((self.state, ConnectionTransition.ATTACH))
+        after = TRANSITIONS.get((self.state, ConnectionStateChange.ATTACH))
         # A second attach would restart the sequence numbers, which would allow replays and repeat nonces.
         if after is None:
             raise AlreadyAttached("the connection is attached to a session already, or closed")
@@ -95,7 +97,7 @@ class ModuleSideConnection:
         self.state = after
         return AttachResponse(owner.expires)
 
-    def open(self, frame: Buffer, operators: Container[OperatorId], now: int) -> tuple[OperatorId, bytearray]:
+    def open_request(self, frame: Buffer, operators: Container[OperatorId], now: int) -> tuple[OperatorId, bytearray]:
         """Decrypt a request frame, and return the sender's id and the plaintext. The caller must wipe the plaintext.
 
         ``operators`` are the operators that the domain currently lists. Raises NotAttached if the connection has no
@@ -110,11 +112,11 @@ class ModuleSideConnection:
                 raise UnknownOperator("the operator who owns this session has been removed from the domain")
             content = frames.receiver.open(frame)
         except BaseException:
-            self._discard_session(ConnectionTransition.REFUSAL)
+            self._discard_session(ConnectionStateChange.REFUSAL)
             raise
         return owner.operator, content
 
-    def seal(self, content: Buffer) -> bytes:
+    def seal_response(self, content: Buffer) -> bytes:
         """Encrypt the response to the oldest pending request, and return it as a frame.
 
         Raises NotAttached if the connection has no session.
@@ -124,18 +126,18 @@ class ModuleSideConnection:
 
     def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._discard_session(ConnectionTransition.END)
+        self._discard_session(ConnectionStateChange.END)
 
-    def _require_attached_session(self) -> tuple[SessionOwner, FrameSenderAndReceiver]:
-        if (self.state, ConnectionTransition.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
+    def _require_attached_session(self) -> tuple[SessionOperatorAndExpiry, FrameSenderAndReceiver]:
+        if (self.state, ConnectionStateChange.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
             raise NotAttached("no session is attached to this connection")
         return self._owner, self._frames
 
-    def _discard_session(self, event: ConnectionTransition) -> None:
+    def _discard_session(self, event: ConnectionStateChange) -> None:
         self.state = TRANSITIONS[self.state, event]
         self._owner = self._frames = None
 
 
-def _check_expiry(owner: SessionOwner, now: int) -> None:
+def _check_expiry(owner: SessionOperatorAndExpiry, now: int) -> None:
     if owner.expires <= now:
         raise SessionExpired("the session has expired")

@@ -145,7 +145,7 @@ class FrameReceiver:
         if len(header) != FRAME_HEADER_BYTES or header[:_DIRECTION_OFFSET] != expected[:_DIRECTION_OFFSET]:
             return errors.FormatError("not a frame of this version")
         if header[_DIRECTION_OFFSET] != expected[_DIRECTION_OFFSET]:
-            return self._get_wrong_direction_error(header[_DIRECTION_OFFSET])
+            return self._diagnose_direction_byte(header[_DIRECTION_OFFSET])
         for part, error, description in _ADDRESS_FIELD_ERRORS:
             if header[part] != expected[part]:
                 return error(f"the frame was made for {description}")
@@ -154,7 +154,7 @@ class FrameReceiver:
         return errors.ReorderedFrame("the frame's sequence number is not the next one")
 
     @staticmethod
-    def _get_wrong_direction_error(direction: int) -> Exception:
+    def _diagnose_direction_byte(direction: int) -> Exception:
         if direction in _KDF_LABEL_BY_DIRECTION:
             return errors.ReflectedFrame("the frame was made for the other direction")
         return errors.FormatError("the frame has an invalid direction")

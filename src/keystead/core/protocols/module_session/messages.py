@@ -294,7 +294,7 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """SHA-256 of the domain token that the module promised to install; None if there is none."""
 
 
-class PublicIdentity(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class ModulePublicKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The module's public keys, for a genesis or a change request. People compare the fingerprint."""
 
     ed25519: encoding.Bytes32
@@ -316,13 +316,13 @@ class DomainTokenResponse(msgspec.Struct, frozen=True, array_like=True, tag=4):
     token: bytes
 
 
-class InstallPromiseResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class PromiseToInstallResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The module's signed promise to install the token, which it has stored durably."""
 
     promise: bytes
 
 
-class InstallationResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class DomainTokenInstalledResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The installed domain token."""
 
     version: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -360,13 +360,13 @@ class ProposedSealingKeyResponse(msgspec.Struct, frozen=True, array_like=True, t
     offer: bytes
 
 
-class AbandonConfirmationResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class ConsentToAbandonResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The module's signed statement that it will not install the token, which it has stored durably."""
 
     release: bytes
 
 
-class SealingKeyDestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class SealingKeysDestroyedResponse(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The module's signed statement that its previous sealing keys are destroyed."""
 
     attestation: bytes
@@ -379,7 +379,7 @@ class ShreddingReceiptResponse(msgspec.Struct, frozen=True, array_like=True, tag
     signature: bytes
 
 
-class ExpiryStatementsResponse(msgspec.Struct, frozen=True, array_like=True, tag=14):
+class KeysDueForDeletionResponse(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """Signed statements in the order of the keys; empty for those that are not due or do not decrypt."""
 
     statements: tuple[bytes, ...]
@@ -419,13 +419,13 @@ class DiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
     """Size of the disk."""
 
 
-class ExportedTokenKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=20):
+class KeyForDomainTokenResponse(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """The random key that encrypts the installed token's domain keys, encrypted to the member that asked for it."""
 
     sealed: bytes
 
 
-class ForwardedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, tag=22):
+class QueuedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """Changes to write, oldest first, and the number of the last one."""
 
     changes: tuple[KeyTransaction, ...]
@@ -444,7 +444,7 @@ class PendingReplicationResponse(msgspec.Struct, frozen=True, array_like=True, t
     found: tuple[bool, ...]
 
 
-class WriteReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag=31):
+class ReplicationMessagesResponse(msgspec.Struct, frozen=True, array_like=True, tag=31):
     """Either a change to store first, or the replication messages to send."""
 
     change: KeyTransaction | None = None
@@ -459,14 +459,14 @@ class ApplyReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag
     reply: bytes
 
 
-class KeyStoreKeyStatesResponse(msgspec.Struct, frozen=True, array_like=True, tag=40):
+class KmsKeyStatusesResponse(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """The module's signed report of each key's status, for the key store service."""
 
     request: bytes
     """A signed key store request with the task ``reconcile`` (``core.protocols.key_store_requests``)."""
 
 
-class FindDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=50):
+class DamagedKeyPartsResponse(msgspec.Struct, frozen=True, array_like=True, tag=50):
     """The parts of a key's record that do not decrypt."""
 
     key: str | None
@@ -475,7 +475,7 @@ class FindDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=50):
     """Versions whose token is missing or does not decrypt."""
 
 
-class DiscardDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=51):
+class RepairedKeyRecordResponse(msgspec.Struct, frozen=True, array_like=True, tag=51):
     """The change that repairs a key's record."""
 
     change: KeyTransaction | None
@@ -484,7 +484,7 @@ class DiscardDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=51
     """Whether the metadata record does not decrypt, so that nothing can be repaired."""
 
 
-class FormatLevelResponse(msgspec.Struct, frozen=True, array_like=True, tag=60):
+class SupportedFormatLevelsResponse(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """The newest format levels that the module and its clients can read."""
 
     newest: Level
@@ -524,52 +524,52 @@ Request: TypeAlias = (
 )
 Response: TypeAlias = (
     Greeting
-    | PublicIdentity
+    | ModulePublicKeysResponse
     | GenesisSignatureResponse
     | DomainTokenResponse
-    | InstallPromiseResponse
-    | InstallationResponse
-    | AbandonConfirmationResponse
+    | PromiseToInstallResponse
+    | DomainTokenInstalledResponse
+    | ConsentToAbandonResponse
     | ProposedSealingKeyResponse
-    | SealingKeyDestructionResponse
+    | SealingKeysDestroyedResponse
     | ShreddingReceiptResponse
-    | ExpiryStatementsResponse
+    | KeysDueForDeletionResponse
     | ScheduledDeletionResponse
     | ScheduledRotationResponse
     | TamperAlarmResponse
     | DiskSpace
-    | ExportedTokenKeyResponse
-    | ForwardedKeyChangesResponse
+    | KeyForDomainTokenResponse
+    | QueuedKeyChangesResponse
     | PendingReplicationResponse
-    | WriteReplicationResponse
+    | ReplicationMessagesResponse
     | ApplyReplicationResponse
-    | KeyStoreKeyStatesResponse
-    | FindDamageResponse
-    | DiscardDamageResponse
-    | FormatLevelResponse
+    | KmsKeyStatusesResponse
+    | DamagedKeyPartsResponse
+    | RepairedKeyRecordResponse
+    | SupportedFormatLevelsResponse
     | SessionResponse
     | AttachResponse
     | ErrorResponse
 )
 
 
-class NumberedRequest(msgspec.Struct, frozen=True, array_like=True):
+class RequestEnvelope(msgspec.Struct, frozen=True, array_like=True):
     """A request, with the number that its reply repeats."""
 
     number: CallNumber
     request: Request
 
 
-class NumberedResponse(msgspec.Struct, frozen=True, array_like=True):
+class ResponseEnvelope(msgspec.Struct, frozen=True, array_like=True):
     """The response to the call with this number, or an unsolicited message."""
 
     number: CallNumber
     response: Response
 
 
-_CALL_CODEC: Final[encoding.StrictCodec[NumberedRequest]] = encoding.StrictCodec(NumberedRequest, "a call to a module")
-_REPLY_CODEC: Final[encoding.StrictCodec[NumberedResponse]] = encoding.StrictCodec(
-    NumberedResponse, "a reply of a module"
+_CALL_CODEC: Final[encoding.StrictCodec[RequestEnvelope]] = encoding.StrictCodec(RequestEnvelope, "a call to a module")
+_REPLY_CODEC: Final[encoding.StrictCodec[ResponseEnvelope]] = encoding.StrictCodec(
+    ResponseEnvelope, "a reply of a module"
 )
 
 
@@ -587,27 +587,27 @@ def build_error_response(error: Refusal) -> ErrorResponse:
     return ErrorResponse(error.number, str(error))
 
 
-def encode_changes_for_signing(incarnation: bytes, after: int, response: ForwardedKeyChangesResponse) -> bytes:
+def encode_key_changes_for_signing(incarnation: bytes, after: int, response: QueuedKeyChangesResponse) -> bytes:
     """Return the bytes that a module signs when it sends its queued key changes to the coordinator."""
     return msgspec.msgpack.encode((incarnation, after, response.last, response.changes))
 
 
 def encode_call(number: int, request: Request) -> bytes:
     """Encode a request to a security module as a control message. The module's reply repeats ``number``."""
-    return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(NumberedRequest(number, request))
+    return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(RequestEnvelope(number, request))
 
 
-def decode_call(message: Buffer) -> NumberedRequest:
+def decode_call(message: Buffer) -> RequestEnvelope:
     """Decode the call in a control message; raises FormatError."""
     return _CALL_CODEC.decode(_strip_prefix(message))
 
 
 def encode_reply(number: int, response: Response) -> bytes:
     """Encode a reply as a control message."""
-    return _CONTROL_MESSAGE_PREFIX + _REPLY_CODEC.encode(NumberedResponse(number, response))
+    return _CONTROL_MESSAGE_PREFIX + _REPLY_CODEC.encode(ResponseEnvelope(number, response))
 
 
-def decode_reply(message: Buffer) -> NumberedResponse:
+def decode_reply(message: Buffer) -> ResponseEnvelope:
     """Decode the reply in a control message; raises FormatError."""
     return _REPLY_CODEC.decode(_strip_prefix(message))
 

@@ -40,7 +40,7 @@ class ClientConnectionState(Enum):
     CLOSED = "closed"
 
 
-class ClientConnectionTransition(Enum):
+class ClientStateChange(Enum):
     """An event that changes the state of a connection."""
 
     GREETING = "greeting"
@@ -51,34 +51,34 @@ class ClientConnectionTransition(Enum):
     END = "end"
 
 
-TRANSITIONS: Final[Mapping[tuple[ClientConnectionState, ClientConnectionTransition], ClientConnectionState]] = {
-    (ClientConnectionState.CONNECTING, ClientConnectionTransition.GREETING): ClientConnectionState.GREETED,
-    (ClientConnectionState.CONNECTING, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
-    (ClientConnectionState.GREETED, ClientConnectionTransition.ATTACH): ClientConnectionState.ATTACHING,
-    (ClientConnectionState.GREETED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
-    (ClientConnectionState.ATTACHING, ClientConnectionTransition.ATTACHED): ClientConnectionState.ATTACHED,
-    (ClientConnectionState.ATTACHING, ClientConnectionTransition.REFUSAL): ClientConnectionState.GREETED,
-    (ClientConnectionState.ATTACHING, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
-    (ClientConnectionState.ATTACHED, ClientConnectionTransition.FRAME): ClientConnectionState.ATTACHED,
-    (ClientConnectionState.ATTACHED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
-    (ClientConnectionState.CLOSED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
+TRANSITIONS: Final[Mapping[tuple[ClientConnectionState, ClientStateChange], ClientConnectionState]] = {
+    (ClientConnectionState.CONNECTING, ClientStateChange.GREETING): ClientConnectionState.GREETED,
+    (ClientConnectionState.CONNECTING, ClientStateChange.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.GREETED, ClientStateChange.ATTACH): ClientConnectionState.ATTACHING,
+    (ClientConnectionState.GREETED, ClientStateChange.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.ATTACHING, ClientStateChange.ATTACHED): ClientConnectionState.ATTACHED,
+    (ClientConnectionState.ATTACHING, ClientStateChange.REFUSAL): ClientConnectionState.GREETED,
+    (ClientConnectionState.ATTACHING, ClientStateChange.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.ATTACHED, ClientStateChange.FRAME): ClientConnectionState.ATTACHED,
+    (ClientConnectionState.ATTACHED, ClientStateChange.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.CLOSED, ClientStateChange.END): ClientConnectionState.CLOSED,
 }
 """Any other transition violates the protocol: close the connection and open a new one."""
 
 
-class GreetingEvent(msgspec.Struct, frozen=True):
+class ModuleGreetingReceived(msgspec.Struct, frozen=True):
     """The module sent its greeting. Calls are possible now."""
 
     greeting: Greeting
 
 
-class ReplyEvent(msgspec.Struct, frozen=True):
+class ControlReplyReceived(msgspec.Struct, frozen=True):
     """The response to the oldest pending call."""
 
     response: Response
 
 
-class FrameRejectionEvent(msgspec.Struct, frozen=True):
+class RequestRejectedByModule(msgspec.Struct, frozen=True):
     """The module has rejected a frame and is closing the connection.
 
     Like all control messages, this one is not authenticated, so it does not prove that a request failed.
@@ -87,13 +87,13 @@ class FrameRejectionEvent(msgspec.Struct, frozen=True):
     refusal: ErrorResponse
 
 
-class DecryptedResponseEvent(msgspec.Struct, frozen=True):
+class DecryptedResponse(msgspec.Struct, frozen=True):
     """The response to the oldest pending frame."""
 
     content: bytearray
 
 
-ConnectionEvent = GreetingEvent | ReplyEvent | FrameRejectionEvent | DecryptedResponseEvent
+ConnectionEvent = ModuleGreetingReceived | ControlReplyReceived | RequestRejectedByModule | DecryptedResponse
 
 
 class OperatorSideConnection:
@@ -125,13 +125,13 @@ class OperatorSideConnection:
         """
         if self.greeting is None:
             raise FormatError("the module has not sent its greeting")
-        self._transition(ClientConnectionTransition.ATTACH)
+        self._transition(ClientStateChange.ATTACH)
         self._frames = create_client_endpoint(
             session.key.view, ConnectionIdentity.from_greeting(self.greeting, client_nonce)
         )
         return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
 
-    def seal(self, content: Buffer) -> bytes:
+    def seal_request(self, content: Buffer) -> bytes:
         """Encrypt a request for the security module, and return it as a frame.
 
         Raises NotAttached if the connection has no session yet, and SessionExpired.
@@ -148,36 +148,34 @@ class OperatorSideConnection:
         if get_message_kind(message) == FRAME_MESSAGE_TYPE:
             if self._frames is None or self.state is not ClientConnectionState.ATTACHED:
                 raise NotAttached("the module sent an encrypted message before the connection had a session")
-            return DecryptedResponseEvent(self._frames.receiver.open(message))
+            return DecryptedResponse(self._frames.receiver.open(message))
         reply = decode_reply(message)
         if reply.number == UNSOLICITED_CALL_NUMBER:
-            return self._handle_unsolicited_reply(reply.response)
+            return self._handle_unsolicited_message(reply.response)
         if not self._pending_calls or reply.number != self._pending_calls[0][0]:
             raise FormatError("the module's reply is out of order, or matches no pending call")
         _, request = self._pending_calls.popleft()
         if isinstance(request, Attach):
             self._transition(
-                ClientConnectionTransition.ATTACHED
-                if isinstance(reply.response, AttachResponse)
-                else ClientConnectionTransition.REFUSAL
+                ClientStateChange.ATTACHED if isinstance(reply.response, AttachResponse) else ClientStateChange.REFUSAL
             )
-        return ReplyEvent(reply.response)
+        return ControlReplyReceived(reply.response)
 
     def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._transition(ClientConnectionTransition.END)
+        self._transition(ClientStateChange.END)
         self._frames = None
 
-    def _handle_unsolicited_reply(self, response: Response) -> ConnectionEvent:
+    def _handle_unsolicited_message(self, response: Response) -> ConnectionEvent:
         if isinstance(response, ErrorResponse):
-            return FrameRejectionEvent(response)
+            return RequestRejectedByModule(response)
         if not isinstance(response, Greeting):
             raise FormatError("the module sent a reply although no call was pending")
-        self._transition(ClientConnectionTransition.GREETING)
+        self._transition(ClientStateChange.GREETING)
         self.greeting = response
-        return GreetingEvent(response)
+        return ModuleGreetingReceived(response)
 
-    def _transition(self, event: ClientConnectionTransition) -> None:
+    def _transition(self, event: ClientStateChange) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
             raise FormatError(f"the event '{event.value}' is not allowed in the connection state '{self.state.value}'")

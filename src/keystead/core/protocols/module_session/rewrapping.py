@@ -106,7 +106,7 @@ def encode_domain_key_usage_request() -> bytes:
     return bytes((DOMAIN_KEY_USAGE_FRAME_TYPE,))
 
 
-def validate_domain_key_usage_request(content: Buffer) -> None:
+def validate_request_for_usage_counts(content: Buffer) -> None:
     """Raise FormatError unless ``content`` is a valid request for the domain keys' usage counters.
 
     The request has no parameters, so there is nothing to return.

@@ -31,7 +31,7 @@ MAX_KEY_STORE_CALLS_PER_REQUEST: Final = 4
 KeyStoreResponses: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_CALLS_PER_REQUEST)]
 OUTDATED_RECORDS_ERROR_CODE: Final = "Outdated"
 """The request's records were outdated: read them again and resubmit. Not an AWS error code."""
-BATCH_UNFINISHED_CODE: Final = "Unfinished"
+PARTIAL_BATCH_STATUS_CODE: Final = "Unfinished"
 """A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
 NOT_READY_ERROR_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""

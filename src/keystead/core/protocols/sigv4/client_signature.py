@@ -77,7 +77,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
 
     Raises FormatError, ProofExpired, WrongSignature.
     """
-    headers = _parse_signed_values(signature)
+    headers = _parse_signed_header_values(signature)
     timestamp = headers["x-amz-date"]
     date, region = timestamp[:_DATE_CHARACTER_COUNT].decode("latin-1"), headers[REGION_SET_HEADER].decode("latin-1")
     try:
@@ -112,7 +112,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
     )
 
 
-def _parse_signed_values(signature: ClientSignature) -> dict[str, bytes]:
+def _parse_signed_header_values(signature: ClientSignature) -> dict[str, bytes]:
     """Return the values of the signed headers, by name; raises FormatError if any are missing or malformed."""
     try:
         names = parse_signed_headers(signature.names)

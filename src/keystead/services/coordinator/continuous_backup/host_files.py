@@ -15,7 +15,7 @@ from keystead.persistence import domain_directory, shared_store
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import format_sealed_file_name
 
-SERVICE_BY_ENCRYPTED_STORE: Final[Mapping[str, str]] = {
+OWNERS_OF_ENCRYPTED_FILES: Final[Mapping[str, str]] = {
     shared_store.IDENTITY_STORE_NAME: "authentication",
     shared_store.KEY_STORE_REGISTRY_NAME: "keystores",
 }
@@ -65,13 +65,13 @@ class HostFiles:
 
         Raises RepositoryUnavailable if they are in the shared database and it cannot be read.
         """
-        names = [name for name, service in SERVICE_BY_ENCRYPTED_STORE.items() if (self._data / service).is_dir()]
+        names = [name for name, service in OWNERS_OF_ENCRYPTED_FILES.items() if (self._data / service).is_dir()]
         return {name: sealed for name in names if (sealed := await self._read_sealed_store(name)) is not None}
 
     async def _read_sealed_store(self, name: str) -> bytes | None:
         if not isinstance(self._store_source, Path):
-            return await shared_store.fetch_sealed_store(self._store_source, name)
-        directory = self._store_source / SERVICE_BY_ENCRYPTED_STORE[name]
+            return await shared_store.fetch_encrypted_file(self._store_source, name)
+        directory = self._store_source / OWNERS_OF_ENCRYPTED_FILES[name]
         sealed = self._open_disk(directory).read(format_sealed_file_name(name))
         # The key store registry is created with the first key store, but the identity store always exists.
         if sealed is None and (name == shared_store.IDENTITY_STORE_NAME or not directory.is_dir()):

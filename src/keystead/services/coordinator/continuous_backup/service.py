@@ -67,7 +67,7 @@ class ContinuousBackup:
         while True:
             last_full_backup = self._read(state_files.LAST_FULL_BACKUP_FILE)
             try:
-                has_backlog = not await self._ship_once(settings)
+                has_backlog = not await self._upload_next_segment(settings)
             except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
                 is_expected = isinstance(error, KeysteadError | OSError)
                 self._report("continuous_backup_failed", reason=str(error) if is_expected else type(error).__name__)
@@ -78,14 +78,14 @@ class ContinuousBackup:
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
                     await self._wait_for_change(state_files.LAST_FULL_BACKUP_FILE, last_full_backup)
 
-    async def _ship_once(self, settings: bytes) -> bool:
+    async def _upload_next_segment(self, settings: bytes) -> bool:
         if self._shipper is None:
             decoded = state_files.decode_state_file(state_files.SETTINGS_FILE, settings, BackupSettings)
             self._shipper = await self._build_shipper(decoded)
         try:
             return await self._shipper.upload_next_segment()
         finally:
-            await self._shipper.check_full_backup()
+            await self._shipper.check_if_full_backup_is_needed()
 
     async def _wait_for_change(self, name: str, content: bytes | None) -> None:
         while self._read(name) == content:  # noqa: ASYNC110 - another process writes it

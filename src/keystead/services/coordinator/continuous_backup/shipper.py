@@ -100,7 +100,7 @@ class JournalShipper:
         try:
             # Add the files only once all journal entries are included, so that a restore never combines newer users
             # with older keys.
-            segment = await self._add_files(segment) if segment.is_complete else segment
+            segment = await self._add_changed_files_to_segment(segment) if segment.is_complete else segment
         except (KeysteadError, OSError):
             if segment.entries:  # keys are saved even while the files cannot be read
                 await self._write(replace(segment, is_complete=False))
@@ -112,7 +112,7 @@ class JournalShipper:
         self._is_synchronized = True
         return segment.is_complete
 
-    async def check_full_backup(self) -> None:
+    async def check_if_full_backup_is_needed(self) -> None:
         """Determine whether a new full backup is needed, and whether the database was rolled back.
 
         Sets ``needs_full_backup`` and ``was_rolled_back``. Raises KeysteadError, OSError.
@@ -124,10 +124,12 @@ class JournalShipper:
         self.was_rolled_back = self._rollback_found or (
             chain is not None and chain.follows_rollback and (record is None or record.taken < chain.time)
         )
-        self.needs_full_backup = record is None or self.was_rolled_back or not await self._can_continue(record, chain)
+        self.needs_full_backup = (
+            record is None or self.was_rolled_back or not await self._is_full_backup_still_usable(record, chain)
+        )
 
-    async def _can_continue(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
-        if not record.has_current_keys(
+    async def _is_full_backup_still_usable(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
+        if not record.are_encryption_keys_up_to_date(
             self._files.read_domain_state(), await self._files.read_identity_and_key_store_files()
         ):
             return False
@@ -240,7 +242,7 @@ class JournalShipper:
             registers={},
         )
 
-    async def _add_files(self, segment: Segment) -> Segment:
+    async def _add_changed_files_to_segment(self, segment: Segment) -> Segment:
         """Add the changed domain documents, identity store and key store registry to a backup segment.
 
         They are read after the journal entries, so that the documents contain every domain key that the entries are

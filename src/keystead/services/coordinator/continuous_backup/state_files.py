@@ -6,19 +6,21 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.core.backup_segments import STREAM_KEY_BYTES, SegmentReference
+from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentReference
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
 from keystead.persistence.sealed_file import parse_header
 
 T = TypeVar("T")
-StreamKey: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=STREAM_KEY_BYTES, max_length=STREAM_KEY_BYTES)]
+StreamKey: TypeAlias = Annotated[
+    bytes, msgspec.Meta(min_length=BACKUP_ENCRYPTION_KEY_BYTES, max_length=BACKUP_ENCRYPTION_KEY_BYTES)
+]
 
 SETTINGS_FILE: Final = "continuous-backup.settings"
 PROGRESS_FILE: Final = "continuous-backup.progress"
 LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
-STARTING_POINT_FOR_RESTORE_FILE: Final = "continuous-backup.start"
+REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
 HOST_ONLY_FILES: Final = frozenset({SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE})
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
@@ -84,13 +86,13 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     domain_parts: frozenset[str]
     register_keys: dict[str, bytes]
 
-    def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
+    def are_encryption_keys_up_to_date(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
         """Whether the keys in the full backup are still current, so that no new full backup is needed for them.
 
         They are outdated if a domain key, module or operator has since been removed from the domain, or if the identity
         store or the key store registry is now encrypted under a key that the backup lacks.
         """
-        has_register_keys = list_store_key_ids(registers).items() <= self.register_keys.items()
+        has_register_keys = get_key_ids_of_encrypted_files(registers).items() <= self.register_keys.items()
         return has_register_keys and self.domain_parts <= list_ids_in_domain_state(state)
 
 
@@ -104,7 +106,7 @@ def list_ids_in_domain_state(state: DomainState) -> frozenset[str]:
     return frozenset(domain_keys | modules | {operator.id.hex() for operator in state.operators})
 
 
-def list_store_key_ids(registers: Mapping[str, bytes]) -> dict[str, bytes]:
+def get_key_ids_of_encrypted_files(registers: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the ID of the key that encrypts each of these stores, by store name; raises FormatError."""
     return {name: parse_header(sealed).key_id for name, sealed in registers.items()}
 

@@ -48,10 +48,13 @@ class AutomaticChangeSubmitter:
         signed = change_request.sign_request(request, operator_id, self._identity.key)
         approved = change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, (signed,)))
         await self._coordinator.install_domain_token(
-            sign_request_to_install_token(await self._request_token(approved), operator_id, self._identity.key), ()
+            sign_request_to_install_token(
+                await self._get_domain_token_from_module(approved), operator_id, self._identity.key
+            ),
+            (),
         )
 
-    async def _request_token(self, approved: bytes) -> bytes:
+    async def _get_domain_token_from_module(self, approved: bytes) -> bytes:
         failure: PeerUnavailable | Refusal = PeerUnavailable("no module is connected")
         for module in self._frame_client.modules:
             if module.connection is None:

@@ -42,7 +42,7 @@ class RotationCommandHandler:
         self._frame_client = frame_client
 
     async def execute_rotation_command(
-        self, request: coordination.RotationCommandRequest
+        self, request: coordination.SignedRotationCommand
     ) -> coordination.RotationStatus:
         """Execute an operator's signed rotation command, and return the new status.
 
@@ -51,9 +51,9 @@ class RotationCommandHandler:
         """
         order = self._verify_rotation_command(request)
         if order.action is coordination.RotationAction.BEGIN:
-            await self._begin(order)
+            await self._start_rotation(order)
         else:
-            await self._rotator.update_rotation(lambda rotation: _apply_rotation_command(rotation, order))
+            await self._rotator.modify_rotation_record(lambda rotation: _apply_rotation_command(rotation, order))
         return await self.read_status()
 
     async def read_status(self) -> coordination.RotationStatus:
@@ -104,15 +104,15 @@ class RotationCommandHandler:
         if greeting is not None:
             await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, response.usages)
 
-    def _verify_rotation_command(self, request: coordination.RotationCommandRequest) -> coordination.RotationCommand:
+    def _verify_rotation_command(self, request: coordination.SignedRotationCommand) -> coordination.RotationCommand:
         state, _ = self._ledger.newest
-        operator = state.require_permission_for_domain_changes(OperatorId(request.operator), "the signer of the order")
+        operator = state.check_operator_may_change_domain(OperatorId(request.operator), "the signer of the order")
         order = coordination.verify_rotation_command(request, operator.public_key)
         if order.domain != state.domain:
             raise WrongDomain("the rotation command is for another domain")
         return order
 
-    async def _begin(self, order: coordination.RotationCommand) -> None:
+    async def _start_rotation(self, order: coordination.RotationCommand) -> None:
         if order.orders:
             raise RotationDenied(
                 f"the command to start a rotation must be its first command, but claims to follow {order.orders} others"

@@ -36,14 +36,14 @@ _MAX_QUEUED_PAGES: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
 _WORKERS_PER_MODULE: Final = 3
 """Three workers keep a module busy: one waits for it, one has the next request ready, one decodes a response."""
-_BUSY_DELAY_MULTIPLIER: Final = 4
+_IDLE_TO_WORK_RATIO_UNDER_LOAD: Final = 4
 """Delay after a frame while customers use any module, as a multiple of the frame's duration.
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
 """
 _MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""
-_THROTTLE_AFTER_CUSTOMER_REQUEST_SECONDS: Final = 0.1
+_THROTTLE_DURATION_SECONDS: Final = 0.1
 """Modules count as busy for this long after a customer's request."""
 
 
@@ -131,7 +131,9 @@ class KeyPaginator:
 class RewrappedRecordWriter:
     """Stores the rewrapped records of one pass over all keys. Used on the event loop."""
 
-    def __init__(self, writer: repository.RewrapWriter, clock: Clock, pace: RewrapRateLimiter, rotation: int) -> None:
+    def __init__(
+        self, writer: repository.RewrappedKeyWriter, clock: Clock, pace: RewrapRateLimiter, rotation: int
+    ) -> None:
         self._writer = writer
         self._clock = clock
         self._pace = pace
@@ -200,7 +202,7 @@ class Rewrapper:
     def __init__(
         self,
         reader: repository.KeysToRewrapReader,
-        writer: repository.RewrapWriter,
+        writer: repository.RewrappedKeyWriter,
         frame_client: ModuleBatchClient,
         clock: Clock,
         pace: RewrapRateLimiter,
@@ -300,8 +302,8 @@ class Rewrapper:
             now = self._clock.monotonic()
             if response.customer_request_count:
                 self._last_busy_at = now
-            if self._seconds_since(since=self._last_busy_at) < _THROTTLE_AFTER_CUSTOMER_REQUEST_SECONDS:
-                delay = (now - begun) * _BUSY_DELAY_MULTIPLIER
+            if self._seconds_since(since=self._last_busy_at) < _THROTTLE_DURATION_SECONDS:
+                delay = (now - begun) * _IDLE_TO_WORK_RATIO_UNDER_LOAD
         finally:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
         return response.outcomes

@@ -23,7 +23,7 @@ from keystead.core.domain_key_rotation.rotation import (
     find_newly_retired_domain_keys,
     list_reasons_to_keep_old_keys,
 )
-from keystead.core.keys.repository import DomainKeyWriteControl
+from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.errors import ConflictError, DropDenied, KeysteadError, QuorumNotMet, RotationDenied
@@ -42,7 +42,7 @@ class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
 
     rotations: RotationRepository
     remaining_keys: KeysToRewrapReader
-    fence: DomainKeyWriteControl
+    fence: WriteFenceForDomainKeys
 
 
 class RotationPolicy(msgspec.Struct, frozen=True, kw_only=True):
@@ -156,7 +156,7 @@ class Rotator:
             self._report("rotation_begun", number=number, cause=cause.name.lower())
         self._wake.set()
 
-    async def update_rotation(self, change: Callable[[Rotation], Rotation]) -> None:
+    async def modify_rotation_record(self, change: Callable[[Rotation], Rotation]) -> None:
         """Apply ``change`` to the database record of the rotation in progress.
 
         Raises the errors of ``change``, and ConflictError if another writer changed the record first.
@@ -187,7 +187,7 @@ class Rotator:
         behind = await self._rotations.list_lagging_replicas()
         return list_reasons_to_keep_old_keys(rotation, state, live, backups, self._clock.now(), behind)
 
-    async def check_installation(self, entry: DomainTokenInstallation) -> None:
+    async def check_domain_change_is_safe(self, entry: DomainTokenInstallation) -> None:
         """Check that an approved change to the domain would not make any key records unreadable.
 
         Raises DropDenied if the change would retire (stop using) a domain key that is still needed, or drop (destroy)
@@ -238,7 +238,7 @@ class Rotator:
             return replace(newest.apply_event(event), retired=newest.retired if retired is None else retired)
 
         with suppress(ConflictError, RotationDenied):
-            await self.update_rotation(apply_if_unchanged)
+            await self.modify_rotation_record(apply_if_unchanged)
         return True
 
     async def _run_step(self) -> bool:

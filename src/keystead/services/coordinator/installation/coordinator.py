@@ -5,14 +5,14 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
 from keystead.core.domain import domain_token, installation
-from keystead.core.domain.release import ProofOfAbandonedDomainToken, verify_abandonment_request
-from keystead.core.keys.repository import DomainKeyWriteControl
+from keystead.core.domain.release import ProofOfAbandonedDomainToken, verify_request_to_abandon_token
+from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.ports import Clock
 from keystead.core.protocols.coordination import InstallDomainTokenRequest
 from keystead.errors import ConflictError, InstallationDenied, PromiseMissing, Refusal
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
-from keystead.services.coordinator.installation.submissions import build_denial_error, evaluate_submission
+from keystead.services.coordinator.installation.submissions import build_denial_error, evaluate_submitted_domain_token
 
 
 class EventLogger(Protocol):
@@ -25,7 +25,7 @@ class EventLogger(Protocol):
 class DomainDocumentPublisher(Protocol):
     """Publishes the domain documents, which every service can read. Changes are durable when a method returns."""
 
-    def publish_pending_token(self, token: bytes) -> None:
+    def write_pending_domain_token(self, token: bytes) -> None:
         """Write the next domain token, which the modules are still installing, to the domain directory.
 
         This replaces any earlier pending token.
@@ -34,7 +34,7 @@ class DomainDocumentPublisher(Protocol):
     def remove_pending_token(self) -> None:
         """Remove the token that was being installed, because it was abandoned."""
 
-    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def write_installed_domain_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Write a domain token that all modules have installed to the domain directory.
 
         ``promises`` holds the modules' signed commitments to this token. They are written first, because readers need
@@ -54,7 +54,7 @@ class Coordinator:
         self,
         ledger: DomainTokenChain,
         repository: installation.TokenRepository,
-        fence: DomainKeyWriteControl,
+        fence: WriteFenceForDomainKeys,
         documents: DomainDocumentPublisher,
         clock: Clock,
         report: EventLogger,
@@ -66,7 +66,7 @@ class Coordinator:
         self._documents = documents
         self._clock = clock
         self._report = report
-        self.check_installable: Callable[[DomainTokenInstallation], Awaitable[None]] = _allow_any_token
+        self.check_installable: Callable[[DomainTokenInstallation], Awaitable[None]] = _skip_domain_token_check
         """Raises a Refusal if an approved token must wait, because key records still need what it removes."""
         self._lock = asyncio.Lock()
         self._watchers: dict[Callable[[], None], None] = {}  # a dict keeps their order
@@ -98,7 +98,7 @@ class Coordinator:
         self, request: InstallDomainTokenRequest, reported: Collection[installation.DomainVersionReference]
     ) -> int:
         async with self._lock:
-            evaluated = evaluate_submission(self.ledger, request, reported, self._clock.now())
+            evaluated = evaluate_submitted_domain_token(self.ledger, request, reported, self._clock.now())
             version, outcome = evaluated.position.version, evaluated.outcome
             if outcome is None:
                 return version
@@ -117,7 +117,7 @@ class Coordinator:
             await self._record_submission(submission)
             if isinstance(outcome, Refusal):
                 raise outcome
-            await self._start_installation(outcome, submission.decided)
+            await self._start_installing_domain_token(outcome, submission.decided)
             return version
 
     async def install_token_recovered_from_module(self, token: bytes) -> None:
@@ -138,11 +138,11 @@ class Coordinator:
                 return
             entry = self.ledger.verify(token, None)
             await self.check_installable(entry)
-            submission = build_record_for_recovered_token(entry, self._clock.now())
+            submission = reconstruct_token_submission(entry, self._clock.now())
             await self._record_submission(submission)
-            await self._start_installation(entry, submission.decided)
+            await self._start_installing_domain_token(entry, submission.decided)
 
-    async def _start_installation(self, entry: DomainTokenInstallation, decided: int) -> None:
+    async def _start_installing_domain_token(self, entry: DomainTokenInstallation, decided: int) -> None:
         """Add an accepted and stored domain token to the in-memory chain, and start its installation."""
         entry.decided = decided
         self.ledger.append(entry)
@@ -173,10 +173,10 @@ class Coordinator:
             entry.installed.add(member)
             await self._advance_token_installation()
 
-    async def abandon_token_installation(self, approved: bytes) -> int:
+    async def abandon_pending_domain_token(self, approved: bytes) -> int:
         """Cancel the installation of the pending domain token, as a quorum decided; return the token's version.
 
-        Raises the errors of ``verify_abandonment_request``. Raises InstallationDenied in these cases:
+        Raises the errors of ``verify_request_to_abandon_token``. Raises InstallationDenied in these cases:
 
         - The token in the request is not the one that is being installed.
         - A module has already installed the token.
@@ -190,7 +190,7 @@ class Coordinator:
             entry = self.ledger.installation_in_progress
             if entry is None:
                 raise InstallationDenied("no token is being installed, so there is nothing to abandon")
-            requested = verify_abandonment_request(
+            requested = verify_request_to_abandon_token(
                 entry.predecessor, entry.successor.body.predecessor, approved, self._clock.now()
             )
             if requested.successor != entry.position.hash:
@@ -247,7 +247,7 @@ class Coordinator:
         if known != (entry.statement, entry.newcomer_statement):
             self._notify()
 
-    def hold_domain_keys_for_new_member(
+    def queue_domain_keys_for_new_member(
         self, position: installation.DomainVersionReference, statement: bytes, sealed: bytes
     ) -> None:
         """Keep the domain keys that an existing member has encrypted for a new member, until they are delivered.
@@ -259,7 +259,7 @@ class Coordinator:
             entry.newcomer_keys = sealed
             self._notify()
 
-    def discard_keys_rejected_by_new_member(self, position: installation.DomainVersionReference, sealed: bytes) -> None:
+    def discard_rejected_domain_keys(self, position: installation.DomainVersionReference, sealed: bytes) -> None:
         """Discard an encrypted copy of the domain keys that a new member rejected.
 
         The coordinator then requests a new copy from another member.
@@ -370,12 +370,14 @@ class Coordinator:
         get lost. It is written again when its installation is complete.
         """
         if entry.stage is installation.TokenInstallationStage.INSTALLED:
-            self._documents.publish_installed_token(entry.position.version, entry.successor.encoded, entry.promises)
+            self._documents.write_installed_domain_token(
+                entry.position.version, entry.successor.encoded, entry.promises
+            )
         else:
-            self._documents.publish_pending_token(entry.successor.encoded)
+            self._documents.write_pending_domain_token(entry.successor.encoded)
 
 
-def build_record_for_recovered_token(entry: DomainTokenInstallation, decided: int) -> installation.TokenSubmission:
+def reconstruct_token_submission(entry: DomainTokenInstallation, decided: int) -> installation.TokenSubmission:
     """Build a submission record for a domain token that was missing from the database and was found elsewhere.
 
     The real submitter is unknown, so the first operator that signed the token's request is recorded.
@@ -391,7 +393,7 @@ def build_record_for_recovered_token(entry: DomainTokenInstallation, decided: in
     )
 
 
-async def _allow_any_token(entry: DomainTokenInstallation) -> None:
+async def _skip_domain_token_check(entry: DomainTokenInstallation) -> None:
     del entry
 
 

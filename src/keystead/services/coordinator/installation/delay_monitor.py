@@ -9,8 +9,8 @@ import msgspec
 from keystead.core.ports import Clock
 from keystead.core.protocols.coordination import DomainStatus
 
-DELAYED_EVENT: Final = "installation_delayed"
-DELAY_ENDED_EVENT: Final = "installation_delay_ended"
+DOMAIN_CHANGE_OVERDUE_EVENT: Final = "installation_delayed"
+DOMAIN_CHANGE_NO_LONGER_OVERDUE_EVENT: Final = "installation_delay_ended"
 POLL_INTERVAL_SECONDS: Final = 1.0
 
 
@@ -50,13 +50,13 @@ def detect_overdue_domain_change(
         if module.waited_for
     )
     return OverdueDomainChangeNotice(
-        DELAYED_EVENT, status.domain.hex(), status.in_flight, status.stage, status.begun, awaited
+        DOMAIN_CHANGE_OVERDUE_EVENT, status.domain.hex(), status.in_flight, status.stage, status.begun, awaited
     )
 
 
 def build_all_clear_notification(previous: OverdueDomainChangeNotice) -> OverdueDomainChangeNotice:
     """Return the notification that a domain change, which was reported as overdue, is no longer pending."""
-    return msgspec.structs.replace(previous, event=DELAY_ENDED_EVENT, waiting_for=())
+    return msgspec.structs.replace(previous, event=DOMAIN_CHANGE_NO_LONGER_OVERDUE_EVENT, waiting_for=())
 
 
 def is_notification_new(notice: OverdueDomainChangeNotice, previous: OverdueDomainChangeNotice | None) -> bool:

@@ -118,15 +118,15 @@ class DomainTokenInstaller:
             if not ledger.contains_version(self.position):
                 await self._coordinator.resume_token_installation()  # another coordinator may have installed it
             if not ledger.contains_version(self.position):
-                await self._recover_installed_token(connection, self.position)
+                await self._recover_lost_token_from_module(connection, self.position)
             await self._coordinator.record_installation(greeting.module, self.position)
-            if ledger.is_missing_token_held_by_module(greeting):
+            if ledger.has_module_promised_unknown_token(greeting):
                 await self._coordinator.install_token_recovered_from_module(
                     await self._fetch_latest_token_from_module(connection)
                 )
-        delivery = ledger.choose_next_message(greeting.module, self.position, greeting.promised)
+        delivery = ledger.choose_next_message_for_module(greeting.module, self.position, greeting.promised)
         if delivery is not None:
-            await self._deliver(connection, greeting, delivery)
+            await self._send_message_to_module(connection, greeting, delivery)
         self.trouble, self.failing_since = "", None
         self._backoff.reset()
         if delivery is None:
@@ -141,7 +141,9 @@ class DomainTokenInstaller:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 await connection.call(messages.Identify())
 
-    async def _recover_installed_token(self, connection: ModuleConnection, position: DomainVersionReference) -> None:
+    async def _recover_lost_token_from_module(
+        self, connection: ModuleConnection, position: DomainVersionReference
+    ) -> None:
         """Fetch the connected module's domain token, which the database has lost, and install it on the others.
 
         Raises WrongPredecessor if the token does not directly follow the newest one that the coordinator knows.
@@ -159,29 +161,31 @@ class DomainTokenInstaller:
             response = await connection.call(messages.ReadPromised())
         return messages.expect_response(messages.DomainTokenResponse, response).token
 
-    async def _deliver(self, connection: ModuleConnection, greeting: messages.Greeting, delivery: Delivery) -> None:
+    async def _send_message_to_module(
+        self, connection: ModuleConnection, greeting: messages.Greeting, delivery: Delivery
+    ) -> None:
         try:
             async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
                 response = await connection.call(delivery)
         except Refusal:
             if isinstance(delivery, messages.ImportRandomKey) and self.position is not None:
-                self._coordinator.discard_keys_rejected_by_new_member(self.position, delivery.sealed)
+                self._coordinator.discard_rejected_domain_keys(self.position, delivery.sealed)
             raise
-        if isinstance(response, messages.InstallPromiseResponse):
+        if isinstance(response, messages.PromiseToInstallResponse):
             await self._coordinator.record_promise_to_install_token(greeting.module, response.promise)
-        elif isinstance(response, messages.AbandonConfirmationResponse):
+        elif isinstance(response, messages.ConsentToAbandonResponse):
             await self._coordinator.record_consent_to_abandon_token(greeting.module, response.release)
-        elif isinstance(response, messages.InstallationResponse):
+        elif isinstance(response, messages.DomainTokenInstalledResponse):
             self.position = DomainVersionReference(response.version, response.token_hash)
             self._coordinator.record_install_confirmation(greeting.module, self.position, response.statement)
             if isinstance(delivery, messages.ImportRandomKey):
                 await self._coordinator.mark_new_member_as_ready(greeting.module, self.position)
         elif (
-            isinstance(response, messages.ExportedTokenKeyResponse)
+            isinstance(response, messages.KeyForDomainTokenResponse)
             and isinstance(delivery, messages.ExportRandomKey)
             and self.position is not None
         ):
-            self._coordinator.hold_domain_keys_for_new_member(self.position, delivery.statement, response.sealed)
+            self._coordinator.queue_domain_keys_for_new_member(self.position, delivery.statement, response.sealed)
         else:
             raise FormatError("the module sent an unexpected answer")
 

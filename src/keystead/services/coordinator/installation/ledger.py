@@ -7,7 +7,7 @@ import msgspec
 
 from keystead.core.domain import release
 from keystead.core.domain.domain_token import list_recipients
-from keystead.core.domain.genesis import verify_genesis
+from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.installation import DomainVersionReference, TokenInstallationEvent, TokenInstallationStage
 from keystead.core.domain.promise import get_members_needed_to_install_token, verify_promise_to_install_domain_token
 from keystead.core.domain.state import DomainState
@@ -60,7 +60,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         return get_members_needed_to_install_token(self.predecessor, self.successor)
 
     @property
-    def members_that_must_install(self) -> frozenset[ModuleId]:
+    def members_that_must_install_token(self) -> frozenset[ModuleId]:
         """The security modules that must switch to the new domain state before the change is complete."""
         return self.successor.state.active_member_ids
 
@@ -79,7 +79,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
     @property
     def installed_by_all(self) -> bool:
         """Whether every active security module has installed this domain token and has the domain keys."""
-        return self.members_that_must_install <= self.installed and not self._members_without_domain_keys
+        return self.members_that_must_install_token <= self.installed and not self._members_without_domain_keys
 
     @property
     def pending_members(self) -> frozenset[ModuleId]:
@@ -87,7 +87,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         if self.stage is TokenInstallationStage.ACCEPTED:
             return self.members_that_must_promise_to_install - self.promises.keys()
         if self.stage is TokenInstallationStage.ABANDONING:
-            requested = release.verify_abandonment_request(
+            requested = release.verify_request_to_abandon_token(
                 self.predecessor, self.successor.body.predecessor, self.abandonment, None
             )
             return (
@@ -95,7 +95,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
                 - self.releases.keys()
                 - frozenset(requested.lost)
             )
-        return (self.members_that_must_install - self.installed) | self._members_without_domain_keys
+        return (self.members_that_must_install_token - self.installed) | self._members_without_domain_keys
 
     @property
     def added_keys(self) -> tuple[DomainKeyId, ...]:
@@ -147,10 +147,10 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         The consent must refer to the operators' latest request to abandon the token. Raises FormatError, SignatureError
         or StateMismatch.
         """
-        releaser = release.get_members_before_or_after_change(self.predecessor, self.successor).get(member)
+        releaser = release.get_union_of_old_and_new_members(self.predecessor, self.successor).get(member)
         if releaser is None:
             raise StateMismatch("the release is from a module that could not install the token")
-        requested = release.verify_abandonment_request(
+        requested = release.verify_request_to_abandon_token(
             self.predecessor, self.successor.body.predecessor, self.abandonment, None
         )
         release.verify_consent_to_abandon_domain_token(
@@ -171,7 +171,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
             return TokenInstallationEvent.FOUND_INSTALLED
         return None
 
-    def choose_next_message(
+    def choose_next_message_for_module(
         self, member: ModuleId, abandonment_proof: release.ProofOfAbandonedDomainToken | None
     ) -> Delivery | None:
         """Return the next message for a security module that is one domain version behind this token.
@@ -180,7 +180,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         """
         if (
             self.stage is not TokenInstallationStage.INSTALLED
-            and member not in release.get_members_before_or_after_change(self.predecessor, self.successor)
+            and member not in release.get_union_of_old_and_new_members(self.predecessor, self.successor)
         ):
             return None  # not a member, so it only gets tokens that can no longer be abandoned
         if self.stage is TokenInstallationStage.ABANDONING and member not in self.releases:
@@ -204,9 +204,9 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         if member in self.members_that_must_promise_to_install - self.promises.keys():
             # A ledger restored from a backup may lack a promise that the member has made.
             return messages.PromiseSuccessor(self.successor.encoded)
-        return self._choose_key_transfer_message(member)
+        return self._choose_message_to_share_domain_keys(member)
 
-    def _choose_key_transfer_message(self, member: ModuleId) -> Delivery | None:
+    def _choose_message_to_share_domain_keys(self, member: ModuleId) -> Delivery | None:
         """Return the next message that helps a new member get the domain keys; None if ``member`` has nothing to do."""
         newcomer = self.next_member_needing_domain_keys
         if newcomer is None:
@@ -228,10 +228,10 @@ class DomainTokenChain:
     def __init__(self, genesis: bytes, pin: DomainId) -> None:
         """Start at the domain's first state (the genesis).
 
-        Raises NotPinned if it belongs to another domain, and what ``genesis.verify_genesis`` raises.
+        Raises NotPinned if it belongs to another domain, and what ``genesis.verify_genesis_document`` raises.
         """
         self._genesis = genesis
-        self._initial = verify_genesis(genesis)
+        self._initial = verify_genesis_document(genesis)
         if self._initial.domain != pin:
             raise NotPinned("the domain's founding document (genesis) does not match the configured domain id")
         self.entries: list[DomainTokenInstallation] = []
@@ -289,7 +289,7 @@ class DomainTokenChain:
         """Return the chain's entry for this domain version, or None."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
-    def choose_next_message(
+    def choose_next_message_for_module(
         self, member: ModuleId, position: DomainVersionReference | None, promised: bytes | None = None
     ) -> Delivery | None:
         """Return the next message that brings a security module closer to the newest domain version.
@@ -306,7 +306,7 @@ class DomainTokenChain:
             return None
         following = self.get_entry(position.version + 1)
         if following is not None:
-            return following.choose_next_message(member, self.abandonment_proofs.get(promised or b""))
+            return following.choose_next_message_for_module(member, self.abandonment_proofs.get(promised or b""))
         return (
             None
             if self.installation_in_progress is None
@@ -320,7 +320,7 @@ class DomainTokenChain:
         entry = self.get_entry(position.version)
         return entry is not None and entry.position == position
 
-    def is_missing_token_held_by_module(self, greeting: messages.Greeting) -> bool:
+    def has_module_promised_unknown_token(self, greeting: messages.Greeting) -> bool:
         """Whether a module has promised to install a domain token that the coordinator does not know.
 
         Such a promise blocks all other domain changes until that token is installed or abandoned. Returns False while a
@@ -341,7 +341,7 @@ class DomainTokenChain:
         return sorted(before.keys() | state.members_by_id.keys())
 
 
-class InstalledDomainView:
+class CurrentDomainState:
     """Read-only access to the coordinator's chain of domain tokens."""
 
     def __init__(self, ledger: DomainTokenChain) -> None:

@@ -9,11 +9,11 @@ from typing import Protocol
 
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.installation import TokenInstallationStage, TokenRepository
-from keystead.core.keys.repository import DomainKeyWriteControl
+from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.ports import Clock
 from keystead.errors import PromiseMissing, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.installation.coordinator import EventLogger, build_record_for_recovered_token
+from keystead.services.coordinator.installation.coordinator import EventLogger, reconstruct_token_submission
 from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 
 
@@ -30,7 +30,7 @@ class DomainTokenFileReader(Protocol):
     def read_domain_token(self, version: int) -> bytes | None:
         """Return the domain token for this version of the domain; None if that version has not been installed."""
 
-    def read_promises_to_install(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
+    def read_promises_to_install_token(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
         """Return the stored messages in which the given modules committed to installing this domain version."""
 
 
@@ -38,7 +38,7 @@ async def rebuild_repository(
     ledger: DomainTokenChain,
     documents: DomainTokenFileReader,
     repository: TokenRepository,
-    fence: DomainKeyWriteControl,
+    fence: WriteFenceForDomainKeys,
     clock: Clock,
     report: EventLogger,
 ) -> None:
@@ -63,7 +63,7 @@ async def rebuild_repository(
                 )
                 await writer.save_token_as_installed(
                     entry,
-                    documents.read_promises_to_install(version, entry.members_that_must_promise_to_install),
+                    documents.read_promises_to_install_token(version, entry.members_that_must_promise_to_install),
                     rival,
                 )
                 report("installation_found", version=version)
@@ -78,14 +78,14 @@ async def rebuild_repository(
 class _RepositoryWriter:
     """Writes verified tokens to the repository, in the same steps as an installation."""
 
-    def __init__(self, repository: TokenRepository, fence: DomainKeyWriteControl, clock: Clock) -> None:
+    def __init__(self, repository: TokenRepository, fence: WriteFenceForDomainKeys, clock: Clock) -> None:
         self._repository = repository
         self._fence = fence
         self._clock = clock
 
     async def save_token_as_accepted(self, entry: DomainTokenInstallation) -> None:
         """Save a domain token in the database, marked as accepted by the coordinator but not yet installed."""
-        await self._repository.save_submitted_domain_token(build_record_for_recovered_token(entry, self._clock.now()))
+        await self._repository.save_submitted_domain_token(reconstruct_token_submission(entry, self._clock.now()))
 
     async def save_token_as_installed(
         self, entry: DomainTokenInstallation, promises: Mapping[ModuleId, bytes], rival: bytes

@@ -25,7 +25,7 @@ _DENIAL_REASONS: Final = {
 }
 
 
-class DecisionOnSubmittedToken(msgspec.Struct, frozen=True):
+class DomainTokenEvaluation(msgspec.Struct, frozen=True):
     """A token from an authorized submitter, and the decision about it."""
 
     position: DomainVersionReference
@@ -42,21 +42,21 @@ class DecisionOnSubmittedToken(msgspec.Struct, frozen=True):
     """
 
 
-def evaluate_submission(
+def evaluate_submitted_domain_token(
     ledger: DomainTokenChain, request: InstallDomainTokenRequest, reported: Collection[DomainVersionReference], now: int
-) -> DecisionOnSubmittedToken:
+) -> DomainTokenEvaluation:
     """Decide whether to accept a domain token that an operator has submitted.
 
     ``reported`` identifies the tokens that the modules say they have installed. Raises UnknownOperator, NotPermitted,
     SignatureError or FormatError.
     """
     state, _ = ledger.newest
-    submitter = state.require_permission_for_domain_changes(OperatorId(request.submitter), "the submitter")
+    submitter = state.check_operator_may_change_domain(OperatorId(request.submitter), "the submitter")
     verify_request_to_install_token(request, submitter.public_key)
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(request.token).body)
     position = DomainVersionReference(body.state.version, domain_token.hash_token(request.token))
     superseded = _find_superseded_domain_token(ledger, body)
-    decision = _decide_submission(ledger, position, body.predecessor, superseded, reported)
+    decision = _decide_whether_token_extends_chain(ledger, position, body.predecessor, superseded, reported)
     outcome: DomainTokenInstallation | Refusal | None = None
     if decision is SubmissionDecision.ACCEPTED:
         try:
@@ -65,7 +65,7 @@ def evaluate_submission(
             decision, outcome = SubmissionDecision.INVALID, refusal
     elif decision is not SubmissionDecision.ALREADY_ACCEPTED:
         outcome = build_denial_error(decision)
-    return DecisionOnSubmittedToken(position, body.predecessor, decision, outcome, superseded)
+    return DomainTokenEvaluation(position, body.predecessor, decision, outcome, superseded)
 
 
 def build_denial_error(decision: SubmissionDecision) -> InstallationDenied:
@@ -79,10 +79,10 @@ def _find_superseded_domain_token(
     entry = ledger.installation_in_progress
     if entry is None or entry.stage is not TokenInstallationStage.SPREADING or body.predecessor != entry.position.hash:
         return None
-    return entry if entry.members_that_must_install & body.state.active_member_ids <= entry.installed else None
+    return entry if entry.members_that_must_install_token & body.state.active_member_ids <= entry.installed else None
 
 
-def _decide_submission(
+def _decide_whether_token_extends_chain(
     ledger: DomainTokenChain,
     position: DomainVersionReference,
     predecessor: bytes,

@@ -14,7 +14,7 @@ from keystead.core.ports import Clock
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.event_counts import (
-    AUTHORIZED_QUERY_CODEC,
+    SIGNED_COUNT_QUERY_CODEC,
     TIME_SLOT_DURATION_MS,
     AuditTrailCounts,
     CountQuery,
@@ -55,7 +55,7 @@ class CountEventsStage:
             return executed
         await ensure_task()
         permit = _permit_decoder.decode(outcome.body).permit
-        query = AUTHORIZED_QUERY_CODEC.decode(permit).query
+        query = SIGNED_COUNT_QUERY_CODEC.decode(permit).query
         found = select_one_result_per_module(
             self._iter_valid_event_counts(await self._readers.fetch_counts(permit), query)
         )

@@ -44,7 +44,7 @@ class CrossRegionStage:
         ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other region already has a
         replica of the key.
         """
-        remote_request = await self._admit_in_other_region(signed, admitted)
+        remote_request = await self._prepare_request_for_other_region(signed, admitted)
         for regional_request in (remote_request, admitted):
             request = replace(regional_request, replication_message=executed.outcome.replication_message)
             try:
@@ -55,7 +55,9 @@ class CrossRegionStage:
                 return executed
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
-    async def _admit_in_other_region(self, signed: AuthenticationRequest, admitted: AdmittedRequest) -> AdmittedRequest:
+    async def _prepare_request_for_other_region(
+        self, signed: AuthenticationRequest, admitted: AdmittedRequest
+    ) -> AdmittedRequest:
         """Authenticate a multi-Region request for its second region, and count it against that region's quota.
 
         The second region is the one that the request names, such as the ReplicaRegion of ReplicateKey. Returns the

@@ -19,7 +19,7 @@ from keystead.key_requests.execution import ExecutedRequest
 from keystead.services.frontend.stages.lookup_events import DomainStateSource
 from keystead.transport.replies import ensure_task
 
-_RATE_MEASUREMENT_SECONDS: Final = 1.0
+_SECONDS_TO_MEASURE_ROTATION_SPEED: Final = 1.0
 """How long to measure the progress rate of a domain key rotation."""
 
 
@@ -97,7 +97,7 @@ class DescribeDomainStage:
         moved on to another stage.
         """
         started = self._clock.monotonic()
-        await asyncio.sleep(_RATE_MEASUREMENT_SECONDS)
+        await asyncio.sleep(_SECONDS_TO_MEASURE_ROTATION_SPEED)
         after = await self._progress.read_last_rotation() or before
         if (after.number, after.stage) != (before.number, before.stage):
             return after, None

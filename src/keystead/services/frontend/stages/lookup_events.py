@@ -6,11 +6,11 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.audit.accounts import list_visible_keys
+from keystead.core.audit.accounts import list_key_arns_visible_to_caller
 from keystead.core.audit.event_pages import (
     QueryResultForModule,
     VerifiedEvents,
-    find_modules_with_unconfirmed_events,
+    find_modules_with_stale_results,
     pop_newest_entries,
     select_one_result_per_module,
     verify_events,
@@ -133,7 +133,7 @@ def describe_gaps_in_audit_results(
 
     ``end_ms`` is the end of the period that the query asks for.
     """
-    missing = find_modules_with_unconfirmed_events(found, get_active_member_keys(domain))
+    missing = find_modules_with_stale_results(found, get_active_member_keys(domain))
     completion_times = [trail.until for trail in found if trail.module not in missing and trail.until]
     since = max((trail.since for trail in found), default=0)
     return GapsInAuditResults(
@@ -147,7 +147,7 @@ def describe_gaps_in_audit_results(
 
 
 def _format_event(entry: AuditEntry, account: str) -> extension.LookedUpEvent:
-    visible_entry = replace(entry, keys=list_visible_keys(entry.use, entry.keys, entry.standing.account))
+    visible_entry = replace(entry, keys=list_key_arns_visible_to_caller(entry.use, entry.keys, entry.standing.account))
     event = replace(build_cloudtrail_event(visible_entry), recipient_account_id=account)
     event_json = escape_unprintable_json(msgspec.json.encode(event))
     if len(event_json) > _MAX_EVENT_BYTES:

@@ -15,7 +15,7 @@ from keystead.key_requests.execution import ExecutedRequest
 SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 
 
-async def delay_after_signed_alias_change(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
+async def delay_response_to_signed_alias_update(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
     """Delay the response by one second after a Signature Version 4A request that sets the target of an alias.
 
     Modules reject a signed change through an alias unless the request was signed after the alias was set. Signing times

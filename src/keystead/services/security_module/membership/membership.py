@@ -42,7 +42,7 @@ from keystead.services.security_module.membership.promises import (
     make_sealing_key_proposal,
     require_domain_token_not_abandoned,
     require_no_conflicting_promise,
-    select_sealing_key,
+    select_key_to_decrypt_domain_token,
 )
 from keystead.services.security_module.state.store import DomainKeyRetirement, MembershipRecord, StateStore
 
@@ -58,7 +58,7 @@ class Membership:
         state_store: StateStore,
         pin: Callable[[], DomainId | None],
         randomness: Randomness,
-        on_install: Callable[[tokens.InstalledDomain], None],
+        on_install: Callable[[tokens.DomainStateWithKeys], None],
     ) -> None:
         """Start without a domain.
 
@@ -69,7 +69,7 @@ class Membership:
         self._pin = pin
         self._randomness = randomness
         self._on_install = on_install
-        self._current: tokens.InstalledDomain | None = None
+        self._current: tokens.DomainStateWithKeys | None = None
 
     @property
     def has_no_domain(self) -> bool:
@@ -77,9 +77,9 @@ class Membership:
         return self._current is None
 
     @property
-    def installed_domain(self) -> tokens.InstalledDomain:
+    def installed_domain(self) -> tokens.DomainStateWithKeys:
         """The current state and keys of the module's domain; raises NoDomain if the module has not joined one."""
-        return self._require_domain()[1]
+        return self._get_record_and_current_domain()[1]
 
     @property
     def pending_domain_token_hash(self) -> bytes | None:
@@ -93,7 +93,7 @@ class Membership:
 
         Raises NoDomain if the module has not joined a domain, and PromiseMissing if neither token exists.
         """
-        record = self._require_domain()[0]
+        record = self._get_record_and_current_domain()[0]
         token = record.promised_token or record.token
         if not token:
             raise errors.PromiseMissing("the module has not promised a token")
@@ -105,13 +105,13 @@ class Membership:
         if record is None:
             return
         try:
-            current = self._verify_record(record, self._state_store.identity.sealing)
+            current = self._verify_token_and_decrypt_keys(record, self._state_store.identity.sealing)
         except errors.Refusal as refusal:
             raise errors.OperatorError(
                 f"the stored domain token failed verification: {refusal}",
                 "restore the module's directory from a backup",
             ) from refusal
-        self._install(current)
+        self._switch_to_domain_version(current)
 
     def sign_genesis_document(self, encoded: bytes) -> bytes:
         """Sign the document that creates a domain, after checking that every operator has signed it.
@@ -125,13 +125,13 @@ class Membership:
         if not self.has_no_domain:
             raise errors.WrongDomain("the module already belongs to a domain")
         document = genesis.GENESIS_DOCUMENT_CODEC.decode(encoded)
-        self._require_pinned_domain(genesis.compute_domain_id(document.body))
+        self._check_configured_domain_id(genesis.compute_domain_id(document.body))
         state = genesis.verify_operator_signatures(document.body, document.operators)
         self._require_listed_as_member(state)
         identity = self._state_store.identity
-        return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
+        return genesis.sign_genesis_document_as_member(document.body, identity.id, identity.signing).signature
 
-    def install_genesis_document(self, encoded: bytes) -> tokens.InstalledDomain:
+    def install_genesis_document(self, encoded: bytes) -> tokens.DomainStateWithKeys:
         """Install the fully signed document that creates a domain as version 0, and return the installed domain.
 
         A module that joins an existing domain also installs version 0 first, and then each later version in order. It
@@ -142,21 +142,21 @@ class Membership:
             WrongDomain: the module belongs to another domain.
             SignatureError, FormatError, UnsatisfiableRule: the document is invalid.
         """
-        state = genesis.verify_genesis(encoded)
+        state = genesis.verify_genesis_document(encoded)
         if not self.has_no_domain:
             if state.domain != self.installed_domain.state.domain:
                 raise errors.WrongDomain("the module belongs to another domain")
             return self.installed_domain
-        self._require_pinned_domain(state.domain_id)
+        self._check_configured_domain_id(state.domain_id)
         self._state_store.save(MembershipRecord(encoded))
-        return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
+        return self._switch_to_domain_version(tokens.DomainStateWithKeys(state, state.domain_id, {}))
 
     def build_next_token(self, approved: bytes, now: int) -> bytes:
         """Build the next domain token from an approved change request, without changing any state.
 
         Raises as ``issue_token`` does.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         self._require_listed_as_member(current.state)
         self._send_domain_token_to_hsm_service(record)
         return tokens.issue_token(
@@ -170,7 +170,7 @@ class Membership:
 
         The promise is written to disk first. Errors from ``make_promise_to_install_domain_token`` propagate.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         token = rebuild_token(current.state, current.hash, token)
         updated, signed = make_promise_to_install_domain_token(
             self._state_store, record, current, token, abandonment_proof, now
@@ -183,7 +183,7 @@ class Membership:
 
         The consent is written to disk first. Errors from ``make_consent_to_abandon_domain_token`` propagate.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         updated, signed = make_consent_to_abandon_domain_token(self._state_store, record, current, approved, now)
         self._save_if_changed(updated)
         return signed
@@ -193,7 +193,7 @@ class Membership:
 
         The private key is written to disk first. Errors from ``make_sealing_key_proposal`` propagate.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         updated, key = make_sealing_key_proposal(self._state_store, record, current, dropping, self._randomness)
         if key is not None:
             self._state_store.save_proposed_sealing_key(key, updated)
@@ -201,7 +201,7 @@ class Membership:
 
     def install_token(
         self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int
-    ) -> tokens.InstalledDomain:
+    ) -> tokens.DomainStateWithKeys:
         """Verify and install the next domain token, and return the domain's new state and keys.
 
         ``promises`` must contain every required member's promise to install the token. If the token uses the new key
@@ -211,7 +211,7 @@ class Membership:
         the promises are invalid. Also propagates errors from ``require_domain_token_not_abandoned`` and
         ``decrypt_domain_keys``. A failed call changes nothing.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         token = rebuild_token(current.state, current.hash, token)
         if domain_token.hash_token(token) == current.hash:
             return current
@@ -229,13 +229,13 @@ class Membership:
             _record_when_domain_keys_were_retired(record, successor.state, now),
             record.offers,
         )
-        key = select_sealing_key(self._state_store, successor)
-        installed = self._verify_record(updated, key)
+        key = select_key_to_decrypt_domain_token(self._state_store, successor)
+        installed = self._verify_token_and_decrypt_keys(updated, key)
         if key is None or key is self._state_store.identity.sealing:
             self._state_store.save(updated)
         else:
             self._state_store.replace_sealing_key(key, updated)
-        return self._install(installed)
+        return self._switch_to_domain_version(installed)
 
     def share_domain_keys_with_new_member(self, statement: bytes) -> bytes:
         """Return the secret that decrypts the domain keys, encrypted to the public key of a new member.
@@ -244,29 +244,29 @@ class Membership:
         module. Raises NotAMember if this module does not have the secret. Errors from checking the confirmation and
         from ``encrypt_secrets_for_new_member`` propagate.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
-        member = release.verify_install_confirmation(current.state, current.hash, statement)
+        member = release.verify_member_installed_token(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
         self._send_domain_token_to_hsm_service(record)
         with tokens.decrypt_member_secrets(body, identity.id, identity.sealing, record.imported_random_key) as package:
             return tokens.encrypt_secrets_for_new_member(current, member, package, identity)
 
-    def receive_domain_keys_from_member(self, imported_random_key: bytes) -> tokens.InstalledDomain:
+    def receive_domain_keys_from_member(self, imported_random_key: bytes) -> tokens.DomainStateWithKeys:
         """Decrypt the domain keys with the secret that another member sent, and return the domain's state and keys.
 
         Raises NotAMember if this module is not a member. Errors from ``decrypt_domain_keys`` propagate. After an error,
         nothing has changed.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         self._require_listed_as_member(current.state)
         if current.keys or not record.token:
             return current
         updated = msgspec.structs.replace(record, imported_random_key=imported_random_key)
-        installed = self._verify_record(updated, self._state_store.identity.sealing)
+        installed = self._verify_token_and_decrypt_keys(updated, self._state_store.identity.sealing)
         self._state_store.save(updated)
-        return self._install(installed)
+        return self._switch_to_domain_version(installed)
 
     def confirm_installed_domain_token(self) -> bytes:
         """Return a signed statement of which domain token this module has installed."""
@@ -275,7 +275,7 @@ class Membership:
             release.confirm_domain_token_is_installed(current.state.domain, current.hash, identity.id, identity.signing)
         )
 
-    def attest_sealing_key_destruction(self) -> bytes:
+    def attest_that_old_keys_are_destroyed(self) -> bytes:
         """Return a signed statement that this module has destroyed its previous private sealing keys.
 
         A module that was removed from the domain first destroys its current key too.
@@ -284,7 +284,7 @@ class Membership:
             StillMember: the module is an active member. It destroys an old key when it switches to a new one.
             NotShredded: another module may still hold the root secret that decrypts an old copy of the key.
         """
-        record, current = self._require_domain()
+        record, current = self._get_record_and_current_domain()
         state, identity = current.state, self._state_store.identity
         member = state.find_member(identity.id)
         # The message is not authenticated, so it must never make an active member destroy the key that it still needs.
@@ -297,19 +297,21 @@ class Membership:
             holder.sealing == sha256(identity.encode_public_sealing_key(identity.sealing)) for holder in state.holders
         ):
             self._state_store.replace_sealing_key(RecipientKey.generate(self._randomness), record)
-        self._state_store.require_old_root_secrets_erased()
+        self._state_store.check_old_root_secrets_are_erased()
         return holders.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(
             holders.sign_destruction_attestation(state.domain, state.version, identity.signing)
         )
 
-    def _verify_record(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
+    def _verify_token_and_decrypt_keys(
+        self, record: MembershipRecord, key: RecipientKey | None
+    ) -> tokens.DomainStateWithKeys:
         """Verify the domain token in the module's membership record, and return the domain that it describes.
 
         The same checks apply to a new token and to the stored token after a restart.
         """
-        first = genesis.verify_genesis(record.genesis)
+        first = genesis.verify_genesis_document(record.genesis)
         if record.predecessor is None:
-            return tokens.InstalledDomain(first, first.domain_id, {})
+            return tokens.DomainStateWithKeys(first, first.domain_id, {})
         # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
             raise errors.WrongDomain("the module's state file contains data from two different domains")
@@ -317,18 +319,18 @@ class Membership:
         promise.require_promises_to_install_domain_token(
             record.predecessor, record.predecessor_hash, successor, record.promises
         )
-        return tokens.InstalledDomain(
-            successor.state, successor.hash, self._open_domain_keys(successor, key, record.imported_random_key)
+        return tokens.DomainStateWithKeys(
+            successor.state, successor.hash, self._decrypt_domain_keys(successor, key, record.imported_random_key)
         )
 
-    def _open_domain_keys(
+    def _decrypt_domain_keys(
         self, successor: VerifiedDomainToken, key: RecipientKey | None, imported_random_key: bytes
     ) -> Mapping[DomainKeyId, LongTermKey]:
         identity = self._state_store.identity
         recipients = domain_token.list_recipients(successor.state, successor.request.change)
         if key is None or not (imported_random_key or any(member.id == identity.id for member in recipients)):
             return {}
-        return tokens.open_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
+        return tokens.decrypt_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
 
     def _send_domain_token_to_hsm_service(self, record: MembershipRecord) -> None:
         """Tell the module's HSM service which modules are in the domain, by sending it the current domain token.
@@ -337,25 +339,25 @@ class Membership:
         """
         device = self._state_store.identity.device
         if device is not None and record.token:
-            device.send_domain_token(record.token, record.promises)
+            device.update_domain_members(record.token, record.promises)
 
     def _save_if_changed(self, record: MembershipRecord) -> None:
         if record != self._state_store.record:
             self._state_store.save(record)
 
-    def _install(self, current: tokens.InstalledDomain) -> tokens.InstalledDomain:
+    def _switch_to_domain_version(self, current: tokens.DomainStateWithKeys) -> tokens.DomainStateWithKeys:
         former, self._current = self._current, current
         self._on_install(current)
         if former is not None:
-            tokens.wipe_all(former.keys.values())
+            tokens.wipe_domain_keys(former.keys.values())
         return current
 
-    def _require_domain(self) -> tuple[MembershipRecord, tokens.InstalledDomain]:
+    def _get_record_and_current_domain(self) -> tuple[MembershipRecord, tokens.DomainStateWithKeys]:
         if self._current is None or self._state_store.record is None:
             raise errors.NoDomain("the module has not joined a domain yet")
         return self._state_store.record, self._current
 
-    def _require_pinned_domain(self, domain: DomainId) -> None:
+    def _check_configured_domain_id(self, domain: DomainId) -> None:
         # Stops anyone who can connect from enrolling a new module in a domain of their own (M13).
         if self._pin() != domain:
             raise errors.NotPinned("the module's configuration does not pin this domain")

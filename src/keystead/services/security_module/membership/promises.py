@@ -28,7 +28,11 @@ from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.ports import Randomness
 from keystead.errors import Abandoned, NotAMember, OfferMissing, PromiseBroken, TooEarly
 from keystead.primitives.hpke import RecipientKey
-from keystead.services.security_module.membership.tokens import InstalledDomain, open_domain_keys, wipe_all
+from keystead.services.security_module.membership.tokens import (
+    DomainStateWithKeys,
+    decrypt_domain_keys,
+    wipe_domain_keys,
+)
 from keystead.services.security_module.state.store import MembershipRecord, StateStore
 
 _replace = msgspec.structs.replace
@@ -37,7 +41,7 @@ _replace = msgspec.structs.replace
 def make_promise_to_install_domain_token(
     state_store: StateStore,
     record: MembershipRecord,
-    current: InstalledDomain,
+    current: DomainStateWithKeys,
     token: bytes,
     abandonment_proof: ProofOfAbandonedDomainToken | None,
     now: int,
@@ -56,7 +60,7 @@ def make_promise_to_install_domain_token(
     """
     token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
-        return record, _find_promise_signed_by_this_module(state_store, record)
+        return record, _find_own_promise_to_install(state_store, record)
     if get_hash_of_pending_domain_token(record) == token_hash:
         return record, record.promised
     # Stops the coordinator (T5) from reviving a token that a quorum has abandoned.
@@ -72,25 +76,25 @@ def make_promise_to_install_domain_token(
     signed = promise.sign_promise_to_install_domain_token(
         current.state.domain, current.hash, token_hash, identity.id, identity.signing
     )
-    encoded = promise.PROMISE_TO_INSTALL_CODEC.encode(signed)
+    encoded = promise.PROMISE_CODEC.encode(signed)
     return _replace(record, promised=encoded, promised_token=token), encoded
 
 
 def get_hash_of_pending_domain_token(record: MembershipRecord) -> bytes | None:
     """Return the hash of the next domain token, if the module has promised to install one; otherwise None."""
-    return promise.PROMISE_TO_INSTALL_CODEC.decode(record.promised).successor if record.promised else None
+    return promise.PROMISE_CODEC.decode(record.promised).successor if record.promised else None
 
 
 def make_consent_to_abandon_domain_token(
-    state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
+    state_store: StateStore, record: MembershipRecord, current: DomainStateWithKeys, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
     """Sign a confirmation that this module will not install a domain token that a quorum has cancelled.
 
     Returns the updated membership record and the confirmation. Raises a Refusal if the quorum's request is invalid.
     """
-    abandonment = release.verify_abandonment_request(current.state, current.hash, approved, now)
+    abandonment = release.verify_request_to_abandon_token(current.state, current.hash, approved, now)
     for encoded in record.releases:
-        if release.CODEC.decode(encoded).abandonment == abandonment:
+        if release.CONSENT_TO_ABANDON_CODEC.decode(encoded).abandonment == abandonment:
             return record, encoded
     signed = release.sign_consent_to_abandon_domain_token(
         current.state.domain,
@@ -100,12 +104,16 @@ def make_consent_to_abandon_domain_token(
         state_store.identity.signing,
         had_promised=abandonment.successor in {get_hash_of_pending_domain_token(record), *record.abandoned},
     )
-    encoded = release.CODEC.encode(signed)
+    encoded = release.CONSENT_TO_ABANDON_CODEC.encode(signed)
     return _replace(record, releases=(*record.releases, encoded)), encoded
 
 
 def make_sealing_key_proposal(
-    state_store: StateStore, record: MembershipRecord, current: InstalledDomain, dropping: bytes, randomness: Randomness
+    state_store: StateStore,
+    record: MembershipRecord,
+    current: DomainStateWithKeys,
+    dropping: bytes,
+    randomness: Randomness,
 ) -> tuple[MembershipRecord, RecipientKey | None]:
     """Generate this module's next key pair for receiving domain keys, and sign its public key.
 
@@ -148,7 +156,7 @@ def make_sealing_key_proposal(
 
 
 def require_domain_token_not_abandoned(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedDomainToken, statement: bytes
+    record: MembershipRecord, current: DomainStateWithKeys, successor: VerifiedDomainToken, statement: bytes
 ) -> None:
     """Raise Abandoned if a quorum has abandoned (cancelled) this domain token.
 
@@ -165,7 +173,7 @@ def require_domain_token_not_abandoned(
         lost = frozenset(module for release in own_releases for module in release.abandonment.lost)
         if not statement:
             raise Abandoned("the module has released the token")
-        release.require_proof_of_installed_domain_token(current.state, successor, lost, statement)
+        release.verify_any_member_installed_token(current.state, successor, lost, statement)
 
 
 def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedDomainToken) -> None:
@@ -174,7 +182,7 @@ def require_no_conflicting_promise(record: MembershipRecord, successor: Verified
         raise PromiseBroken("the module has promised to install another token")
 
 
-def select_sealing_key(state_store: StateStore, successor: VerifiedDomainToken) -> RecipientKey | None:
+def select_key_to_decrypt_domain_token(state_store: StateStore, successor: VerifiedDomainToken) -> RecipientKey | None:
     """Return this module's current or proposed private key, whichever the domain token is encrypted to.
 
     Returns None if the token does not list this module. Raises OfferMissing if neither key matches.
@@ -188,9 +196,9 @@ def select_sealing_key(state_store: StateStore, successor: VerifiedDomainToken) 
     raise OfferMissing("the token is sealed to a key that this module does not have")
 
 
-def _find_promise_signed_by_this_module(state_store: StateStore, record: MembershipRecord) -> bytes:
+def _find_own_promise_to_install(state_store: StateStore, record: MembershipRecord) -> bytes:
     for encoded in record.promises:
-        if promise.PROMISE_TO_INSTALL_CODEC.decode(encoded).member == state_store.identity.id:
+        if promise.PROMISE_CODEC.decode(encoded).member == state_store.identity.id:
             return encoded
     raise NotAMember("the token did not need this module's promise")
 
@@ -201,12 +209,12 @@ def _reject_abandoned_domain_token(record: MembershipRecord, token_hash: bytes) 
 
 
 def _find_consents_to_abandon_token(record: MembershipRecord, token_hash: bytes) -> list[ConsentToAbandonDomainToken]:
-    releases: Iterable[ConsentToAbandonDomainToken] = map(release.CODEC.decode, record.releases)
+    releases: Iterable[ConsentToAbandonDomainToken] = map(release.CONSENT_TO_ABANDON_CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 
 def _withdraw_promise_for_abandoned_token(
-    record: MembershipRecord, current: InstalledDomain, abandonment_proof: ProofOfAbandonedDomainToken | None
+    record: MembershipRecord, current: DomainStateWithKeys, abandonment_proof: ProofOfAbandonedDomainToken | None
 ) -> MembershipRecord:
     """Free the module from its promise to install a domain token, given proof that a quorum abandoned the token.
 
@@ -225,7 +233,7 @@ def _withdraw_promise_for_abandoned_token(
 
 
 def _enforce_delay_before_dropping_domain_key(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedDomainToken, now: int
+    record: MembershipRecord, current: DomainStateWithKeys, successor: VerifiedDomainToken, now: int
 ) -> None:
     change = successor.request.change
     if not isinstance(change, DropDomainKey):
@@ -238,6 +246,6 @@ def _enforce_delay_before_dropping_domain_key(
 
 
 def _check_module_can_decrypt_domain_keys(state_store: StateStore, successor: VerifiedDomainToken) -> None:
-    key, identity = select_sealing_key(state_store, successor), state_store.identity
+    key, identity = select_key_to_decrypt_domain_token(state_store, successor), state_store.identity
     if key is not None:
-        wipe_all(open_domain_keys(successor, identity.id, key, device=identity.device).values())
+        wipe_domain_keys(decrypt_domain_keys(successor, identity.id, key, device=identity.device).values())

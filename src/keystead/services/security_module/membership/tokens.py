@@ -44,11 +44,11 @@ from keystead.services.security_module.device import Hsm, HsmKeyHandle
 from keystead.services.security_module.state.store import ModuleIdentity
 
 DOMAIN_KEY_BYTES: Final = 32
-_COMMITMENT_BYTES: Final = 32
+_KEY_COMMITMENT_BYTES: Final = 32
 _MAC_KEY_BYTES: Final = 32
 
 
-class InstalledDomain(msgspec.Struct, frozen=True):
+class DomainStateWithKeys(msgspec.Struct, frozen=True):
     """The installed domain token and its domain keys."""
 
     state: DomainState
@@ -58,10 +58,10 @@ class InstalledDomain(msgspec.Struct, frozen=True):
     """Empty at version 0, and while the module is not a member or has not received the keys."""
 
 
-def open_domain_keys(
+def decrypt_domain_keys(
     successor: VerifiedDomainToken,
     module: ModuleId,
-    sealing: RecipientKey,
+    private_key: RecipientKey,
     imported_random_key: bytes = b"",
     device: Hsm | None = None,
 ) -> Mapping[DomainKeyId, LongTermKey]:
@@ -76,10 +76,10 @@ def open_domain_keys(
     """
     state = successor.state
     opened: dict[DomainKeyId, LongTermKey] = {}
-    with decrypt_member_secrets(successor.body, module, sealing, imported_random_key) as package:
+    with decrypt_member_secrets(successor.body, module, private_key, imported_random_key) as package:
         if device is None:
             _check_size(package, TOKEN_ENCRYPTION_KEY_BYTES)
-            mac = _make_body_mac(derive_mac_key(package))
+            mac = _make_body_mac(derive_mac_key_for_token_body(package))
         else:
             _check_size(package, _MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(state.domain_keys))
             mac = Mac(package.view[:_MAC_KEY_BYTES])
@@ -92,19 +92,19 @@ def open_domain_keys(
                 key_id = DomainKeyId(sealed.id)
                 start = _MAC_KEY_BYTES + DEVICE_KEY_BYTES * index
                 opened[key_id] = key = (
-                    _open_domain_key(package, state, sealed)
+                    _decrypt_domain_key(package, state, sealed)
                     if device is None
                     else device.unwrap(bytes(package.view[start : start + DEVICE_KEY_BYTES]), key_id.hex())
                 )
                 # Stops the proposer from replacing an existing domain key, or from giving members different keys.
-                require_equal(compute_commitment(key, state.domain_id, key_id), commitments[sealed.id])
+                require_equal(compute_domain_key_commitment(key, state.domain_id, key_id), commitments[sealed.id])
         except BaseException:
-            wipe_all(opened.values())
+            wipe_domain_keys(opened.values())
             raise
     return opened
 
 
-def wipe_all(keys: Iterable[LongTermKey]) -> None:
+def wipe_domain_keys(keys: Iterable[LongTermKey]) -> None:
     """Wipe domain keys that are no longer used."""
     for key in keys:
         key.wipe()
@@ -128,7 +128,7 @@ def _check_size(package: Secret, size: int) -> None:
         raise FormatError("the package in the domain token has the wrong size")
 
 
-def derive_mac_key(random_key: Secret) -> Secret:
+def derive_mac_key_for_token_body(random_key: Secret) -> Secret:
     """Derive the key of the MAC over a token's body."""
     key = Secret.zeros(_MAC_KEY_BYTES)
     derive_key_material(random_key.view, DomainSeparationLabel.DOMAIN_TOKEN_MAC, b"", key.view)
@@ -140,16 +140,16 @@ def _make_body_mac(key: Secret) -> Mac:
         return Mac(key.view)
 
 
-def compute_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
+def compute_domain_key_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
     """Compute a cryptographic commitment to a domain key.
 
     The domain's state lists it, so that each member can check that it received the same key as all others.
     """
-    out = bytearray(_COMMITMENT_BYTES)
+    out = bytearray(_KEY_COMMITMENT_BYTES)
     derive_key_material(
         as_derivation_key(key),
         DomainSeparationLabel.DOMAIN_KEY_COMMITMENT,
-        domain_token.build_kdf_context_for_key_commitment(domain, key_id),
+        domain_token.build_key_commitment_context(domain, key_id),
         out,
     )
     return bytes(out)
@@ -162,7 +162,7 @@ def _find_encrypted_member_secrets(packages: tuple[KeyWrappedForMember, ...], mo
     raise NotAMember("the token has no package for this module")
 
 
-def _open_domain_key(random_key: Secret, state: DomainState, sealed: SealedDomainKey) -> Secret:
+def _decrypt_domain_key(random_key: Secret, state: DomainState, sealed: SealedDomainKey) -> Secret:
     aad = domain_token.build_sealed_key_aad(state.domain_id, state.version, DomainKeyId(sealed.id))
     key = decrypt_secret(random_key.view, DomainSeparationLabel.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
     if len(key) != DOMAIN_KEY_BYTES:
@@ -187,7 +187,7 @@ def issue_token(
     """
     approved = change_request.APPROVED_REQUEST_CODEC.decode(encoded_request)
     # The quorum check stops a caller from having the domain keys sealed to a member of their own choice.
-    request = succession.verify_request(predecessor, predecessor_hash, approved, now)
+    request = succession.verify_change_request(predecessor, predecessor_hash, approved, now)
     keys = dict(domain_keys)
     commitments = {entry.id: entry.commitment for entry in predecessor.domain_keys}
     added: LongTermKey | None = None
@@ -197,14 +197,14 @@ def issue_token(
             device = identity.device
             added = Secret.random(DOMAIN_KEY_BYTES, randomness) if device is None else device.generate_key(key_id.hex())
             keys[key_id] = added
-            commitments[key_id] = compute_commitment(added, predecessor.domain_id, key_id)
-        state = succession.apply_request(predecessor, request, commitments)
+            commitments[key_id] = compute_domain_key_commitment(added, predecessor.domain_id, key_id)
+        state = succession.apply_change_request(predecessor, request, commitments)
         if any(entry.id not in keys for entry in state.domain_keys):
             raise NoDomain("the module does not hold all domain keys")
         recipients = domain_token.list_recipients(state, request.change)
         with (
             Secret.random(TOKEN_ENCRYPTION_KEY_BYTES, randomness) as random_key,
-            derive_mac_key(random_key) as body_mac_key,
+            derive_mac_key_for_token_body(random_key) as body_mac_key,
         ):
             body = domain_token.BODY_CODEC.encode(
                 TokenBody(
@@ -215,7 +215,7 @@ def issue_token(
                     _seal_domain_keys(state, keys, recipients, random_key, randomness),
                     tuple(
                         KeyWrappedForMember(
-                            member.id, _encrypt_member_secrets(state, member, keys, identity, random_key, body_mac_key)
+                            member.id, _wrap_keys_for_member(state, member, keys, identity, random_key, body_mac_key)
                         )
                         for member in recipients
                     ),
@@ -261,7 +261,7 @@ def _seal_domain_keys(
 
 
 def encrypt_secrets_for_new_member(
-    installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity
+    installed: DomainStateWithKeys, member: Member, package: Secret, identity: ModuleIdentity
 ) -> bytes:
     """Return the secrets that decrypt the domain keys, encrypted to the public key of a new member.
 
@@ -269,14 +269,14 @@ def encrypt_secrets_for_new_member(
     this module's own plaintext copy of the secrets. Raises NotExportable, DeviceUnavailable.
     """
     if identity.device is None:
-        with derive_mac_key(package) as body_mac_key:
-            return _encrypt_member_secrets(installed.state, member, installed.keys, identity, package, body_mac_key)
+        with derive_mac_key_for_token_body(package) as body_mac_key:
+            return _wrap_keys_for_member(installed.state, member, installed.keys, identity, package, body_mac_key)
     with Secret.zeros(_MAC_KEY_BYTES) as body_mac_key:
         body_mac_key.view[:] = package.view[:_MAC_KEY_BYTES]
-        return _encrypt_member_secrets(installed.state, member, installed.keys, identity, None, body_mac_key)
+        return _wrap_keys_for_member(installed.state, member, installed.keys, identity, None, body_mac_key)
 
 
-def _encrypt_member_secrets(
+def _wrap_keys_for_member(
     state: DomainState,
     member: Member,
     keys: Mapping[DomainKeyId, LongTermKey],

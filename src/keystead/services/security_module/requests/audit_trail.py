@@ -9,9 +9,9 @@ from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import AuditDataForBatchItems
 from keystead.core.operations.grant_constraints import get_encryption_context
 from keystead.core.operations.lookup import (
-    KeysThatMustExist,
-    KeysToLoadIfPresent,
-    KeyToLoadIfPresent,
+    LookupOfOptionalKey,
+    LookupOfOptionalKeys,
+    LookupOfRequiredKeys,
     verify_records_match_request,
 )
 from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
@@ -135,4 +135,4 @@ def _get_keys_named_in_request(opened: RequestWithDecryptedKeys, code: str) -> t
         verify_records_match_request(lookup, opened.keys, opened.names)
     except errors.KeysteadError:
         return ()
-    return opened.keys if isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent | KeyToLoadIfPresent) else ()
+    return opened.keys if isinstance(lookup, LookupOfRequiredKeys | LookupOfOptionalKeys | LookupOfOptionalKey) else ()

@@ -42,7 +42,7 @@ class PendingKeyUpdateQueue:
             if len(self._changes) > MAX_QUEUED_KEY_UPDATES:
                 self._changes.popitem(last=False)
 
-    def read_after(self, number: int) -> tuple[tuple[KeyTransaction, ...], int]:
+    def list_updates_after(self, number: int) -> tuple[tuple[KeyTransaction, ...], int]:
         """Return a page of the queued key updates that follow sequence number ``number``, oldest first.
 
         Also returns the sequence number at which the page ends.

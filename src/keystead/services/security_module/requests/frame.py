@@ -50,16 +50,16 @@ from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
 from keystead.services.security_module.requests.forwarded import PendingKeyUpdateQueue
-from keystead.services.security_module.requests.new_material import NewMaterialGuard
+from keystead.services.security_module.requests.new_material import KeyMaterialCommitTracker
 from keystead.services.security_module.requests.records import (
     DecryptedKeyRecordCache,
-    KeyRecordsForRequests,
+    KeyRecordDecryptor,
     RollbackGuard,
 )
 from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
-    ClientsOfOtherServices,
     DecodedRequest,
+    ExternalPartyInterfaces,
     RequestDependencies,
     RequestWithDecryptedKeys,
     authorize_and_execute_request,
@@ -74,7 +74,7 @@ T = TypeVar("T")
 U = TypeVar("U")
 E = TypeVar("E")
 INTERNAL_ERROR_CODE: Final = "KMSInternalException"
-_MIN_CLIENT_LEVEL_FOR_CONFIRMATION: Final = 4
+_MIN_FORMAT_LEVEL_TO_CONFIRM_COMMITS: Final = 4
 """Front ends that support only an earlier format level cannot confirm new key material, so they are not asked to."""
 BATCH_CPU_BUDGET_SECONDS: Final = 0.01
 """CPU time after which a frame's batch operations return unfinished, so that the module can serve other clients."""
@@ -82,7 +82,7 @@ BATCH_TIMEOUT_SECONDS: Final = 0.05
 """Wall-clock time after which batch operations return unfinished anyway, so that front ends do not assume a hang."""
 
 
-def apply_step_to_each_item(
+def apply_stage_to_each_item(
     stage: Callable[[T], U], items: Sequence[T | E], final_type: type[E], on_error: Callable[[int, Exception], E]
 ) -> list[U | E]:
     """Call ``stage`` on each item, and return the results.
@@ -102,7 +102,7 @@ def apply_step_to_each_item(
     return results
 
 
-class _BatchTimeBudget:
+class _TimeBudgetForBatchOperations:
     """The time budget that all batch operations in one frame of requests share."""
 
     def __init__(self, clock: Clock) -> None:
@@ -135,7 +135,7 @@ class RequestExecutor:
         vault: DomainVault,
         sessions: SessionManager,
         event_log: EventLog,
-        peers: ClientsOfOtherServices,
+        peers: ExternalPartyInterfaces,
         record: Callable[[RecordBlock], None],
         clock: Clock,
     ) -> None:
@@ -148,7 +148,7 @@ class RequestExecutor:
         self._dependencies = RequestDependencies(vault, self._authorizer, peers)
         self._cache = DecryptedKeyRecordCache(vault)
         self._rollback_guard = RollbackGuard()
-        self._material_guard = NewMaterialGuard()
+        self._material_guard = KeyMaterialCommitTracker()
         self._record = record
         self.forwarded_changes = PendingKeyUpdateQueue()
         """Changes that the coordinator must store for services without write access."""
@@ -175,7 +175,7 @@ class RequestExecutor:
         self._domain = domain
         self._cache.clear()
 
-    def require_newest_key_record(self, metadata: KeyMetadata, now: int) -> None:
+    def reject_outdated_key_record(self, metadata: KeyMetadata, now: int) -> None:
         """Raise RecordError if the module has seen a newer state of the key."""
         try:
             self._rollback_guard.check(metadata, now)
@@ -196,28 +196,28 @@ class RequestExecutor:
         work = decode_request_frame(content)
         self.request_count += len(work.items)
         vouchers = [self._open_authentication_session(token, now) for token in work.vouchers]
-        records = KeyRecordsForRequests(work.records, self._cache, self._rollback_guard, self._throttle, now)
+        records = KeyRecordDecryptor(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
-            records.track_committed_records(self._material_guard)
-        material_guard = self._material_guard if client_level >= _MIN_CLIENT_LEVEL_FOR_CONFIRMATION else None
+            records.mark_records_committed(self._material_guard)
+        material_guard = self._material_guard if client_level >= _MIN_FORMAT_LEVEL_TO_CONFIRM_COMMITS else None
 
         def build_error_outcome(index: int, error: Exception) -> WorkItemResult:
             return self._convert_error_to_outcome(work.items[index], error)
 
-        verified = apply_step_to_each_item(
+        verified = apply_stage_to_each_item(
             lambda item: verify_request_authentication(item, vouchers[item.voucher], audience, now),
             work.items,
             WorkItemResult,
             build_error_outcome,
         )
-        decoded = apply_step_to_each_item(decode_authenticated_request, verified, WorkItemResult, build_error_outcome)
+        decoded = apply_stage_to_each_item(decode_authenticated_request, verified, WorkItemResult, build_error_outcome)
         self._count_operations(decoded)
-        with_keys = apply_step_to_each_item(
+        with_keys = apply_stage_to_each_item(
             lambda item: load_keys(item, records, material_guard, now), decoded, WorkItemResult, build_error_outcome
         )
         batches: list[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]] = []
-        is_time_up = _BatchTimeBudget(self._clock).is_exhausted
+        is_time_up = _TimeBudgetForBatchOperations(self._clock).is_exhausted
         executed: list[WorkItemResult] = []
 
         def execute(item: RequestWithDecryptedKeys) -> WorkItemResult:
@@ -225,13 +225,13 @@ class RequestExecutor:
             return executed[-1]
 
         try:
-            outcomes = apply_step_to_each_item(execute, with_keys, WorkItemResult, build_error_outcome)
+            outcomes = apply_stage_to_each_item(execute, with_keys, WorkItemResult, build_error_outcome)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
             block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._record(block)
-            self._queue_key_updates_for_coordinator(with_keys, outcomes)
+            self._queue_writes_of_forwarded_requests(with_keys, outcomes)
             return encode_response_frame(ResponseFrame(tuple(outcomes)))
         finally:
             for outcome in executed:
@@ -243,14 +243,14 @@ class RequestExecutor:
             if isinstance(item, DecodedRequest):
                 self.operation_counts[item.operation.name] += 1
 
-    def _queue_key_updates_for_coordinator(
+    def _queue_writes_of_forwarded_requests(
         self, items: Sequence[RequestWithDecryptedKeys | WorkItemResult], outcomes: Sequence[WorkItemResult]
     ) -> None:
         for item, outcome in zip(items, outcomes, strict=True):
             if (
                 outcome.change is not None
                 and isinstance(item, RequestWithDecryptedKeys)
-                and item.claims.is_made_via_service
+                and item.claims.is_request_on_callers_behalf
             ):
                 self.forwarded_changes.add(outcome.change)
 

@@ -18,7 +18,7 @@ UNCOMMITTED_CHANGE_WINDOW_MS: Final = 15 * 60_000
 
 A primary that is cut off from its standbys shows such changes until it is demoted, and then as a standby.
 """
-MAX_CONFIRMED_KEYS: Final = 16_384
+MAX_CACHED_COMMIT_CONFIRMATIONS: Final = 16_384
 """Beyond this number of keys, the oldest confirmation is evicted. A front end then has to repeat it."""
 _DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset(
     {"Decapsulate", "Decrypt", DECRYPT_BATCH_OPERATION, "Verify", "VerifyMac"}
@@ -26,7 +26,7 @@ _DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset(
 """Their results stay valid if the key material is lost, so they may use material that is not confirmed yet."""
 
 
-class NewMaterialGuard:
+class KeyMaterialCommitTracker:
     """Tracks which recently created key material is known to be stored durably. Owned by the event loop."""
 
     def __init__(self) -> None:
@@ -37,15 +37,15 @@ class NewMaterialGuard:
         A version number would not do: after a failover, the same number can belong to different material.
         """
 
-    def confirm(self, metadata: KeyMetadata, now: int) -> None:
+    def mark_material_committed(self, metadata: KeyMetadata, now: int) -> None:
         """Record that a key's newest material is stored durably."""
         if _has_new_material(metadata, now):
             self._confirmed[metadata.key_id] = metadata.versions[-1].material_id
             self._confirmed.move_to_end(metadata.key_id)
-            if len(self._confirmed) > MAX_CONFIRMED_KEYS:
+            if len(self._confirmed) > MAX_CACHED_COMMIT_CONFIRMATIONS:
                 self._confirmed.popitem(last=False)
 
-    def needs_confirmation(self, operation: str, key: VerifiedKeyRecord, now: int) -> bool:
+    def must_wait_for_commit(self, operation: str, key: VerifiedKeyRecord, now: int) -> bool:
         """Whether an operation must wait for a front end to confirm that the key's new material is committed.
 
         That is the case if the result would depend on material that a database failover could still discard.

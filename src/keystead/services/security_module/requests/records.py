@@ -17,10 +17,13 @@ from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
-from keystead.services.security_module.requests.new_material import UNCOMMITTED_CHANGE_WINDOW_MS, NewMaterialGuard
+from keystead.services.security_module.requests.new_material import (
+    UNCOMMITTED_CHANGE_WINDOW_MS,
+    KeyMaterialCommitTracker,
+)
 from keystead.services.security_module.vault.vault import DomainVault
 
-MAX_TRACKED_KEYS: Final = 16_384
+MAX_KEYS_IN_ROLLBACK_GUARD: Final = 16_384
 """Number of keys whose generation is tracked. Beyond this, the least recently seen key is evicted."""
 OUTDATED_RECORD_GRACE_PERIOD_MS: Final = 10_000
 """How long an honest front end may still send an outdated record.
@@ -63,7 +66,7 @@ class RollbackGuard:
                 return
             newest_seen = self._generations[metadata.key_id] = metadata.generation, now
         self._generations.move_to_end(metadata.key_id)
-        if len(self._generations) > MAX_TRACKED_KEYS:
+        if len(self._generations) > MAX_KEYS_IN_ROLLBACK_GUARD:
             self._generations.popitem(last=False)
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
         if metadata.generation < newest_seen[0]:
@@ -127,7 +130,7 @@ class DecryptedKeyRecordCache:
         self.cached_bytes = 0
 
 
-class KeyRecordsForRequests:
+class KeyRecordDecryptor:
     """The key records that came with one frame of requests. Each is decrypted once, when a request first needs it."""
 
     def __init__(
@@ -160,7 +163,7 @@ class KeyRecordsForRequests:
             )
         return tuple([self.decrypt_record(index) for index in indexes])
 
-    def decrypt_records_for_listing(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
+    def decrypt_records_for_list_operation(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
         """Decrypt the key records for one page of a List operation, even if some were replaced seconds ago.
 
         Otherwise a listing could never succeed while keys change constantly. The results are not reused for other
@@ -172,7 +175,7 @@ class KeyRecordsForRequests:
                 self._rollback_guard.check(key.metadata, self._now)
         return keys
 
-    def track_committed_records(self, material_guard: NewMaterialGuard) -> None:
+    def mark_records_committed(self, material_guard: KeyMaterialCommitTracker) -> None:
         """Handle a front end's report that the database has committed these key records.
 
         Afterwards, older records of these keys are rejected, and their newest material may be used.
@@ -181,7 +184,7 @@ class KeyRecordsForRequests:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
                 metadata = self._cache.open(record).metadata
                 self._rollback_guard.check(metadata, self._now, is_committed=True)
-                material_guard.confirm(metadata, self._now)
+                material_guard.mark_material_committed(metadata, self._now)
 
     def decrypt_record(self, index: int) -> VerifiedKeyRecord:
         """Decrypt the key record at position ``index``, and check that it is not outdated.

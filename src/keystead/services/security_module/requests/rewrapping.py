@@ -17,7 +17,7 @@ from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import DeviceUnavailable, Refusal
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
-from keystead.services.security_module.requests.frame import apply_step_to_each_item
+from keystead.services.security_module.requests.frame import apply_stage_to_each_item
 from keystead.services.security_module.vault.vault import DomainVault
 
 
@@ -37,13 +37,13 @@ class RecordRewrapper:
         FormatError, NoDomain.
         """
         newest = self._vault.newest_domain_key
-        opened = apply_step_to_each_item(
+        opened = apply_stage_to_each_item(
             self._open_record, decode_rewrap_request(content).records, KeyRewrapResult, _convert_error_to_outcome
         )
-        rewrapped = apply_step_to_each_item(
-            lambda key: self._rewrap_tokens(key, newest), opened, KeyRewrapResult, _convert_error_to_outcome
+        rewrapped = apply_stage_to_each_item(
+            lambda key: self._rewrap_key_material(key, newest), opened, KeyRewrapResult, _convert_error_to_outcome
         )
-        outcomes = apply_step_to_each_item(
+        outcomes = apply_stage_to_each_item(
             lambda key: self._rewrap_metadata(key, newest), rewrapped, KeyRewrapResult, _convert_error_to_outcome
         )
         new_requests, self._previous_request_count = served - self._previous_request_count, served
@@ -52,7 +52,7 @@ class RecordRewrapper:
     def _open_record(self, key: WrappedKeyRecord) -> VerifiedKeyRecord:
         return self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
 
-    def _rewrap_tokens(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_KeyWithRewrappedMaterial":
+    def _rewrap_key_material(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_KeyWithRewrappedMaterial":
         """Re-encrypt the material of each key version under the newest domain key.
 
         A key that is being shredded is skipped, so that its material is destroyed together with the old domain key.
@@ -77,7 +77,7 @@ class RecordRewrapper:
             return KeyRewrapResult(left_behind=rewrapped.left_behind)
         metadata = key.metadata
         # The generation stays: the key itself has not changed.
-        sealed = self._vault.seal_metadata(
+        sealed = self._vault.encrypt_metadata(
             encode_metadata(
                 replace(metadata, **update_digests_of_wrapped_material(metadata, tokens)) if tokens else metadata
             )

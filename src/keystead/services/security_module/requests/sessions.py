@@ -16,7 +16,7 @@ import msgspec
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.encoding import Milliseconds, OperatorIdField, StrictCodec
 from keystead.core.ports import Buffer, Randomness
-from keystead.core.protocols.module_session.connection import SessionOwner
+from keystead.core.protocols.module_session.connection import SessionOperatorAndExpiry
 from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS, GrantedSession, VerifiedHello
 from keystead.core.protocols.proof import derive_authentication_mac_key
 from keystead.core.tokens.envelope import SealedContentType, join_length_prefixed
@@ -32,7 +32,7 @@ MAX_CACHED_SESSIONS: Final = 1024
 _REQUEST_MAC_KEY_BYTES: Final = 32
 
 
-class SessionClaims(msgspec.Struct, frozen=True, array_like=True):
+class SessionTokenClaims(msgspec.Struct, frozen=True, array_like=True):
     """The owner of a session and its lifetime."""
 
     operator: OperatorIdField
@@ -40,7 +40,7 @@ class SessionClaims(msgspec.Struct, frozen=True, array_like=True):
     expires: Milliseconds
 
 
-_CLAIMS_CODEC: Final[StrictCodec[SessionClaims]] = StrictCodec(SessionClaims, "the claims of a session")
+_CLAIMS_CODEC: Final[StrictCodec[SessionTokenClaims]] = StrictCodec(SessionTokenClaims, "the claims of a session")
 
 
 def build_associated_data(domain: DomainId) -> bytes:
@@ -48,7 +48,7 @@ def build_associated_data(domain: DomainId) -> bytes:
     return join_length_prefixed(domain)
 
 
-def encode_session_token_plaintext(session_key: Buffer, claims: SessionClaims) -> bytearray:
+def encode_session_token_plaintext(session_key: Buffer, claims: SessionTokenClaims) -> bytearray:
     """Encode the session key and the claims as the plaintext of a session token, in a buffer that the caller wipes."""
     encoded_claims = _CLAIMS_CODEC.encode(claims)
     packed = bytearray(SESSION_KEY_BYTES + len(encoded_claims))
@@ -57,7 +57,7 @@ def encode_session_token_plaintext(session_key: Buffer, claims: SessionClaims) -
     return packed
 
 
-def unpack_claims(packed: Buffer) -> SessionClaims:
+def unpack_claims(packed: Buffer) -> SessionTokenClaims:
     """Return the session's owner and lifetime from a decrypted session token; raises FormatError."""
     return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_BYTES:]))
 
@@ -66,7 +66,7 @@ def unpack_claims(packed: Buffer) -> SessionClaims:
 class OpenedSession:
     """A decrypted session token (operator key token). Cached until the session expires or the domain changes."""
 
-    owner: SessionOwner
+    owner: SessionOperatorAndExpiry
     key: Secret = field(repr=False, compare=False)
     proofs: Mac = field(repr=False, compare=False)
     """Verifies this operator's proofs of authenticated requests, if the operator is an authentication service."""
@@ -86,17 +86,17 @@ class SessionManager:
     def set_domain_state(self, state: DomainState) -> None:
         """Switch to a new domain state, and clear the session cache."""
         self._state = state
-        self._vouch_operators = frozenset(state.get_operators_with(Permission.VOUCH))
+        self._vouch_operators = frozenset(state.get_operators_with_permission(Permission.VOUCH))
         self._opened.clear()
 
-    def grant(self, admitted: VerifiedHello, now: int) -> GrantedSession:
+    def create_session(self, admitted: VerifiedHello, now: int) -> GrantedSession:
         """Create a session for a client whose handshake has been verified.
 
         Raises NoDomain if the module has no domain key with which to encrypt the session token.
         """
         session_key = Secret.random(SESSION_KEY_BYTES, self._randomness)
         expires = now + SESSION_LIFETIME_MS
-        packed = encode_session_token_plaintext(session_key.view, SessionClaims(admitted.operator, now, expires))
+        packed = encode_session_token_plaintext(session_key.view, SessionTokenClaims(admitted.operator, now, expires))
         token = self._domain_keys.seal_and_wipe(
             SealedContentType.OPERATOR_KEY_TOKEN, packed, build_associated_data(self._domain.domain_id)
         )
@@ -156,4 +156,6 @@ class SessionManager:
             key = Secret.from_buffer(packed.view[:SESSION_KEY_BYTES])
         with Secret.zeros(_REQUEST_MAC_KEY_BYTES) as derived:
             derive_authentication_mac_key(key.view, derived.view)
-            return OpenedSession(SessionOwner(operator=claims.operator, expires=claims.expires), key, Mac(derived.view))
+            return OpenedSession(
+                SessionOperatorAndExpiry(operator=claims.operator, expires=claims.expires), key, Mac(derived.view)
+            )

@@ -15,10 +15,10 @@ from keystead.core.keys.vault import Vault
 from keystead.core.operations.context import (
     UNLIMITED_TIME_SLICE,
     Authorizer,
-    BatchTimeSlice,
     EventPermitIssuer,
     OperationContext,
     OperationResult,
+    TimeSliceForBatchRequest,
 )
 from keystead.core.operations.key_store_port import CustomKeyStoreClient
 from keystead.core.operations.kmip import check_authentication_method
@@ -31,8 +31,8 @@ from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.module_session.work import (
-    BATCH_UNFINISHED_CODE,
     OUTDATED_RECORDS_ERROR_CODE,
+    PARTIAL_BATCH_STATUS_CODE,
     UNCONFIRMED_MATERIAL_ERROR_CODE,
     EncodedWorkItem,
     WorkItemResult,
@@ -40,13 +40,13 @@ from keystead.core.protocols.module_session.work import (
 )
 from keystead.core.protocols.proof import Claims, verify_proof
 from keystead.core.replication.message import ReplicationMessenger
-from keystead.core.tokens.ciphertext_blob import ServiceEncryptionContext
+from keystead.core.tokens.ciphertext_blob import ForwardedEncryptionContext
 from keystead.errors import MaterialLost, NeedsHigherLevel, ProofError, Refusal, ServiceError
 from keystead.identifiers import AccountId, AliasName, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import wipe
-from keystead.services.security_module.requests.new_material import NewMaterialGuard
-from keystead.services.security_module.requests.records import KeyRecordsForRequests
+from keystead.services.security_module.requests.new_material import KeyMaterialCommitTracker
+from keystead.services.security_module.requests.records import KeyRecordDecryptor
 
 _ENCRYPTION_CONTEXT_FIELDS: Final = (
     "encryption_context",
@@ -102,21 +102,21 @@ def decode_authenticated_request(verified: AuthenticatedRequest) -> DecodedReque
     operation = find_operation(claims.action)
     check_authentication_method(claims)
     request = operation.apply_default_key(decode_request(operation.name, verified.item.body), claims)
-    if claims.is_made_via_service:
-        request = _mark_encryption_contexts_as_forwarded(request)
+    if claims.is_request_on_callers_behalf:
+        request = _mark_contexts_as_service_supplied(request)
     if claims.other_region:
         operation = _select_regional_operation(operation, request, claims.other_region)
     return DecodedRequest(verified.item, claims, operation, request)
 
 
-def _mark_encryption_contexts_as_forwarded(request: Shape) -> Shape:
+def _mark_contexts_as_service_supplied(request: Shape) -> Shape:
     """Mark the request's encryption contexts as supplied by a service that acts on the customer's behalf.
 
     Marked contexts never match a customer's own. This stops customers from making ciphertexts that the storage service
     would accept as its own data keys (mitigation M36 in the threat model).
     """
     contexts = {
-        name: ServiceEncryptionContext(getattr(request, name) or {})
+        name: ForwardedEncryptionContext(getattr(request, name) or {})
         for name in _ENCRYPTION_CONTEXT_FIELDS
         if hasattr(request, name)
     }
@@ -149,7 +149,7 @@ class RequestWithDecryptedKeys(msgspec.Struct, frozen=True, gc=False):
 
 
 def load_keys(
-    decoded: DecodedRequest, records: KeyRecordsForRequests, material_guard: NewMaterialGuard | None, now: int
+    decoded: DecodedRequest, records: KeyRecordDecryptor, material_guard: KeyMaterialCommitTracker | None, now: int
 ) -> RequestWithDecryptedKeys:
     """Decrypt the key records that the request needs.
 
@@ -163,10 +163,10 @@ def load_keys(
     except ServiceError as error:
         if error.code != OUTDATED_RECORDS_ERROR_CODE or not _is_listing(decoded):
             raise
-        keys = records.decrypt_records_for_listing(item.keys)
+        keys = records.decrypt_records_for_list_operation(item.keys)
     if material_guard is not None:
         for key in keys:
-            if material_guard.needs_confirmation(decoded.operation.name, key, now):
+            if material_guard.must_wait_for_commit(decoded.operation.name, key, now):
                 raise ServiceError(UNCONFIRMED_MATERIAL_ERROR_CODE)
     return RequestWithDecryptedKeys(
         decoded.claims,
@@ -190,7 +190,7 @@ def encode_response(request: bytes, result: OperationResult) -> WorkItemResult:
 
     The argument ``request`` is a digest that identifies the request body.
     """
-    code = BATCH_UNFINISHED_CODE if result.is_unfinished else ""
+    code = PARTIAL_BATCH_STATUS_CODE if result.is_unfinished else ""
     if not result.secrets:
         return WorkItemResult(
             request,
@@ -212,7 +212,7 @@ def encode_response(request: bytes, result: OperationResult) -> WorkItemResult:
     return WorkItemResult(request, code, None, body, result.change)
 
 
-class ClientsOfOtherServices(msgspec.Struct, frozen=True):
+class ExternalPartyInterfaces(msgspec.Struct, frozen=True):
     """The module's interfaces to the other parties of a request: recipients, key stores, regions and event readers."""
 
     attestation: RecipientVerifier
@@ -226,7 +226,7 @@ class RequestDependencies(msgspec.Struct, frozen=True):
 
     vault: Vault
     authorizer: Authorizer
-    peers: ClientsOfOtherServices
+    peers: ExternalPartyInterfaces
 
 
 def authorize_and_execute_request(
@@ -243,7 +243,7 @@ def authorize_and_execute_request(
     """
     part = UNLIMITED_TIME_SLICE
     if opened.operation.name in BATCH_OPERATIONS:
-        part = BatchTimeSlice(
+        part = TimeSliceForBatchRequest(
             read_batch_progress(opened.key_store_responses, opened.operation.size(opened.request)), is_time_up
         )
     peers = dependencies.peers

@@ -26,7 +26,7 @@ class RootSecretsInHsm:
         """
 
     @property
-    def is_erasure_complete(self) -> bool:
+    def are_old_secrets_erased(self) -> bool:
         """Whether the device has deleted every secret passed to ``destroy``. Pending deletions are retried first."""
         for generation in tuple(self._pending_deletions):
             self.destroy(generation)

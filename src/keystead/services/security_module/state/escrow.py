@@ -90,7 +90,7 @@ class EscrowConnection(ChannelHandler):
 
     def _handle_request(self, message: Buffer) -> root_escrow.Response:
         request = root_escrow.REQUEST_CODEC.decode(message)
-        info = root_escrow.build_sealing_info(request.slot)
+        info = root_escrow.build_hpke_info_for_root_secrets(request.slot)
         if isinstance(request, root_escrow.StoreSecretsRequest):
             if self._key is None:
                 raise FormatError("the connection has ended")
@@ -101,10 +101,10 @@ class EscrowConnection(ChannelHandler):
             b"" if secrets is None else encrypt_to_public_key(request.key, info, secrets.view)
         )
 
-    def _rotate_key(self) -> root_escrow.EscrowReadyResponse:
+    def _rotate_key(self) -> root_escrow.ReadyToStoreSecretsResponse:
         self._wipe_key()
         self._key = RecipientKey.generate(self._escrow.randomness)
-        return root_escrow.EscrowReadyResponse(self._key.public_key)
+        return root_escrow.ReadyToStoreSecretsResponse(self._key.public_key)
 
     def _wipe_key(self) -> None:
         if self._key is not None:
@@ -143,7 +143,7 @@ class EscrowClient(ChannelHandler):
         therefore do not count as erased.
         """
         self._channel = channel
-        self._slot.record_revision_held_by_peer(self._escrow)
+        self._slot.set_revision_of_peer_copy(self._escrow)
 
     def on_channel_message(self, message: Buffer) -> None:
         """Process a response from the peer module that stores a copy of this module's root secrets.
@@ -155,7 +155,7 @@ class EscrowClient(ChannelHandler):
             return
         try:
             response = root_escrow.RESPONSE_CODEC.decode(message)
-            if isinstance(response, root_escrow.EscrowReadyResponse):
+            if isinstance(response, root_escrow.ReadyToStoreSecretsResponse):
                 self._key, self._confirmed_revision = response.key, self._sent_revision
             else:
                 self._restore(response)
@@ -164,14 +164,14 @@ class EscrowClient(ChannelHandler):
             return
         if self._confirmed_revision >= 0:
             self._log_once("root secret kept")
-            self._slot.record_revision_held_by_peer(self._escrow, self._confirmed_revision)
+            self._slot.set_revision_of_peer_copy(self._escrow, self._confirmed_revision)
         self.synchronize()
 
     def on_channel_close(self) -> None:
         """Mark the peer's copy of the root secrets as unknown, because the peer may still be running."""
         if self._channel is not None:
             self._channel = None
-            self._slot.record_revision_held_by_peer(self._escrow)
+            self._slot.set_revision_of_peer_copy(self._escrow)
 
     def close(self) -> None:
         """Close the connection and ignore later messages."""
@@ -197,7 +197,9 @@ class EscrowClient(ChannelHandler):
                 )
         elif self._confirmed_revision != slot.revision:
             with slot.serialize() as content:
-                sealed = encrypt_to_public_key(self._key, root_escrow.build_sealing_info(slot.name), content.view)
+                sealed = encrypt_to_public_key(
+                    self._key, root_escrow.build_hpke_info_for_root_secrets(slot.name), content.view
+                )
             self._key, self._sent_revision = b"", slot.revision
             channel.send(root_escrow.REQUEST_CODEC.encode(root_escrow.StoreSecretsRequest(slot.name, sealed)))
 
@@ -207,7 +209,9 @@ class EscrowClient(ChannelHandler):
             raise FormatError("another module sent root secrets that were not requested")
         with key.get_secret():  # wipe the key, so that a later memory dump cannot open a recorded message
             if response.sealed:
-                with key.open(root_escrow.build_sealing_info(self._slot.name), response.sealed) as content:
+                with key.open(
+                    root_escrow.build_hpke_info_for_root_secrets(self._slot.name), response.sealed
+                ) as content:
                     self._slot.restore(content)
         if not self._slot.can_decrypt_state_file:
             self._log_once("root secret not kept")
@@ -237,7 +241,7 @@ class EscrowClients:
         self._make_client = partial(EscrowClient, slot, randomness=randomness, event_log=event_log)
         self._clients: dict[str, EscrowClient] = {}
         self._changed = asyncio.Event()
-        slot.on_change = self._synchronize
+        slot.on_change = self._sync_root_secrets_with_peers
 
     async def stay_connected_to_other_modules(self) -> None:
         """Until cancelled, stay connected to the other modules that hold copies of this module's root secrets."""
@@ -258,12 +262,12 @@ class EscrowClients:
     async def _reconnect_to_other_modules(self) -> None:
         addresses = self._escrows()
         for escrow in self._clients.keys() - addresses:
-            self._remove_escrow(escrow)
+            self._remove_stopped_peer(escrow)
         missing = [
             address for address in addresses if address not in self._clients or not self._clients[address].is_open
         ]
         for escrow in missing:  # until it responds, each of them may hold a destroyed secret
-            self._slot.record_revision_held_by_peer(escrow)
+            self._slot.set_revision_of_peer_copy(escrow)
         for escrow in missing:
             await self._connect(escrow)
 
@@ -272,14 +276,14 @@ class EscrowClients:
         try:
             await self._network.connect(escrow, self._clients[escrow])
         except PeerUnavailable:
-            self._remove_escrow(escrow)
+            self._remove_stopped_peer(escrow)
 
-    def _remove_escrow(self, escrow: str) -> None:
+    def _remove_stopped_peer(self, escrow: str) -> None:
         """Stop tracking a peer module whose process has ended. Its copy of the root secrets no longer exists."""
         self._clients.pop(escrow).close()
         self._slot.remove_peer_module(escrow)
 
-    def _synchronize(self) -> None:
+    def _sync_root_secrets_with_peers(self) -> None:
         self._changed.set()
         for client in tuple(self._clients.values()):
             client.synchronize()

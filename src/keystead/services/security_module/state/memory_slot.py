@@ -60,10 +60,10 @@ class RootSecretsInMemory:
     @property
     def is_ready(self) -> bool:
         """Whether the module has its root secret and can start. A new module must also have copied it to a peer."""
-        return self.can_decrypt_state_file and (self._current_generation > 0 or self._is_held_by_another_module)
+        return self.can_decrypt_state_file and (self._current_generation > 0 or self._has_up_to_date_peer_copy)
 
     @property
-    def is_erasure_complete(self) -> bool:
+    def are_old_secrets_erased(self) -> bool:
         """Whether all other modules have confirmed that they deleted their copies of the destroyed root secrets."""
         return all(revision == self.revision for revision in self._escrows.values())
 
@@ -84,7 +84,7 @@ class RootSecretsInMemory:
         Raises ``NoKeeper`` if no other module holds a copy of the new secret yet.
         """
         # A file sealed under a secret that no other module holds would be lost at the next restart.
-        if not self._is_held_by_another_module:
+        if not self._has_up_to_date_peer_copy:
             raise NoKeeper("no other module of this host holds the next root secret yet")
         self._current_generation = after + 1
         self._generate_next_secret()
@@ -131,7 +131,7 @@ class RootSecretsInMemory:
                 self._secrets[generation] = secret
                 self._generate_next_secret()
 
-    def record_revision_held_by_peer(self, escrow: str, revision: int = _UNKNOWN_SECRETS_REVISION) -> None:
+    def set_revision_of_peer_copy(self, escrow: str, revision: int = _UNKNOWN_SECRETS_REVISION) -> None:
         """Store the revision number of a peer module's copy of this module's root secrets.
 
         Omit ``revision`` if it is unknown. The peer may then still have old secrets, so ``are_old_secrets_erased`` is
@@ -145,7 +145,7 @@ class RootSecretsInMemory:
         self._escrows.pop(escrow, None)
 
     @property
-    def _is_held_by_another_module(self) -> bool:
+    def _has_up_to_date_peer_copy(self) -> bool:
         return self.revision in self._escrows.values()
 
     def _generate_next_secret(self) -> None:

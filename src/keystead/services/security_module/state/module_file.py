@@ -32,7 +32,7 @@ def read_generation(disk: Disk) -> int:
     return 0 if content is None else int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES], "big")
 
 
-def can_open(disk: Disk, root: LongTermKey) -> bool:
+def can_decrypt_state_file(disk: Disk, root: LongTermKey) -> bool:
     """Return whether the root secret ``root`` decrypts the module's state file."""
     try:
         _decrypt_file(disk.read(FILE_NAME) or b"", root).wipe()
@@ -61,7 +61,7 @@ def _translate_write_errors() -> Iterator[None]:
         raise NotKept(f"the disk does not accept the module's file: {error.strerror}") from None
 
 
-class ModuleFile:
+class EncryptedStateFile:
     """Reads the sealed file, and replaces it atomically.
 
     After startup, only one generation of the root secret exists.
@@ -84,9 +84,9 @@ class ModuleFile:
         self._stale = list(secrets)
 
     @property
-    def is_erasure_complete(self) -> bool:
+    def are_old_secrets_erased(self) -> bool:
         """Whether all copies of previous root secrets are destroyed."""
-        return self._slot.is_erasure_complete
+        return self._slot.are_old_secrets_erased
 
     def read(self) -> Secret | None:
         """Return the content; None if there is no file. Raises OperatorError if it does not decrypt."""

@@ -23,9 +23,9 @@ SECRET_VERSION_NUMBER_BYTES: Final = 8
 _FILE_PREFIX: Final = "root-slot"
 _PASSPHRASE_FILE_PREFIX: Final = "passphrase-slot"  # noqa: S105 - not a secret
 _FORMAT_BYTE: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES + SALT_BYTES
-_CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
-_PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET + ROOT_SECRET_BYTES + OVERHEAD_BYTES
+_PASSPHRASE_FILE_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES + SALT_BYTES
+_CIPHERTEXT_OFFSET_IN_FILE: Final = _PASSPHRASE_FILE_HEADER_BYTES + NONCE_BYTES
+_PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET_IN_FILE + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
 
 class RootSecretStorage(Protocol):
@@ -39,7 +39,7 @@ class RootSecretStorage(Protocol):
         """The HSM that holds the domain keys as well as the root secret; None if the domain keys are in memory."""
 
     @property
-    def is_erasure_complete(self) -> bool:
+    def are_old_secrets_erased(self) -> bool:
         """Whether all copies of the destroyed root secrets are gone, including any in other modules or in an HSM."""
 
     def load_secrets(self) -> Mapping[int, LongTermKey]:
@@ -67,7 +67,7 @@ class RootSecretsInFiles:
     """
 
     kind = RootSecretStorageKind.FILE
-    is_erasure_complete = True
+    are_old_secrets_erased = True
     device = None
 
     def __init__(self, disk: Disk, randomness: Randomness) -> None:
@@ -118,7 +118,7 @@ def read_root_secret_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]
             yield file, content
 
 
-class RootSecretsUnderPassphrase:
+class PassphraseProtectedRootSecrets:
     """Stores secrets under a passphrase, for modules that are kept offline.
 
     File: format (1 byte, 1) | generation (8 bytes) | salt (16 bytes) | nonce (16 bytes) | ciphertext, tag, commitment.
@@ -127,7 +127,7 @@ class RootSecretsUnderPassphrase:
     """
 
     kind = RootSecretStorageKind.FILE
-    is_erasure_complete = True
+    are_old_secrets_erased = True
     device = None
 
     def __init__(self, disk: Disk, randomness: Randomness, passphrase: Secret) -> None:
@@ -142,7 +142,7 @@ class RootSecretsUnderPassphrase:
         for file, content in read_root_secret_files(self._disk, _PASSPHRASE_FILE_PREFIX):
             if len(content) != _PASSPHRASE_FILE_BYTES or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
                 raise OperatorError(f"{file} is damaged", "use another copy of the offline recovery module's files")
-            found[int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES - SALT_BYTES], "big")] = (
+            found[int.from_bytes(content[len(_FORMAT_BYTE) : _PASSPHRASE_FILE_HEADER_BYTES - SALT_BYTES], "big")] = (
                 self._decrypt_secret(content)
             )
         return found
@@ -164,9 +164,9 @@ class RootSecretsUnderPassphrase:
 
     def _decrypt_secret(self, content: bytes) -> Secret:
         header, nonce, sealed = (
-            content[:_HEADER_BYTES],
-            content[_HEADER_BYTES:_CIPHERTEXT_OFFSET],
-            content[_CIPHERTEXT_OFFSET:],
+            content[:_PASSPHRASE_FILE_HEADER_BYTES],
+            content[_PASSPHRASE_FILE_HEADER_BYTES:_CIPHERTEXT_OFFSET_IN_FILE],
+            content[_CIPHERTEXT_OFFSET_IN_FILE:],
         )
         with stretch_passphrase(self._passphrase.view, header[-SALT_BYTES:]) as key:
             try:

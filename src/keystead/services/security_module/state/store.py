@@ -11,7 +11,7 @@ from keystead.core.domain.state import (
     RootSecretStorageKind,
     compute_module_fingerprint,
     derive_module_id,
-    omit_attributes_if_empty,
+    omit_empty_field_from_state,
 )
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.ports import Disk, Randomness
@@ -22,13 +22,13 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.device import Hsm
-from keystead.services.security_module.state.module_file import ModuleFile
+from keystead.services.security_module.state.module_file import EncryptedStateFile
 from keystead.services.security_module.state.root_slot import RootSecretStorage
 
 _SEALING_KEY_OFFSET: Final = signatures.PRIVATE_KEY_BYTES
 _PROPOSED_SEALING_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
 _MEMBERSHIP_OFFSET: Final = _PROPOSED_SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
-_EMPTY_PROPOSED_SEALING_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
+_ALL_ZERO_PLACEHOLDER_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
 """Stored instead of the proposed sealing key when there is none."""
 
 
@@ -104,7 +104,7 @@ class MembershipRecord(msgspec.Struct, frozen=True, array_like=True):
 def _encode_record(record: MembershipRecord) -> bytes:
     fields = msgspec.to_builtins(record, builtin_types=(bytes,))
     if record.predecessor is not None:
-        omit_attributes_if_empty(fields[MembershipRecord.__struct_fields__.index("predecessor")])
+        omit_empty_field_from_state(fields[MembershipRecord.__struct_fields__.index("predecessor")])
     return msgspec.msgpack.encode(fields)
 
 
@@ -120,7 +120,11 @@ class StateStore:
     """
 
     def __init__(
-        self, file: ModuleFile, identity: ModuleIdentity, offered: RecipientKey | None, record: MembershipRecord | None
+        self,
+        file: EncryptedStateFile,
+        identity: ModuleIdentity,
+        offered: RecipientKey | None,
+        record: MembershipRecord | None,
     ) -> None:
         """Wrap the state that is on disk, or is about to be written."""
         self._file = file
@@ -130,12 +134,12 @@ class StateStore:
         self.record = record
         """None while the module belongs to no domain."""
 
-    def require_old_root_secrets_erased(self) -> None:
+    def check_old_root_secrets_are_erased(self) -> None:
         """Check that no other process can still have a copy of a root secret that this module has erased.
 
         Raises ``NotShredded`` if such a copy may exist.
         """
-        if not self._file.is_erasure_complete:
+        if not self._file.are_old_secrets_erased:
             raise NotShredded(
                 "another module has not yet confirmed that it erased its copy of this module's old root secret: "
                 "try again in a moment"
@@ -175,7 +179,7 @@ class StateStore:
             content.view[:_SEALING_KEY_OFFSET] = identity.signing.get_secret().view
             content.view[_SEALING_KEY_OFFSET:_PROPOSED_SEALING_KEY_OFFSET] = identity.sealing.get_secret().view
             content.view[_PROPOSED_SEALING_KEY_OFFSET:_MEMBERSHIP_OFFSET] = (
-                _EMPTY_PROPOSED_SEALING_KEY if offered is None else offered.get_secret().view
+                _ALL_ZERO_PLACEHOLDER_KEY if offered is None else offered.get_secret().view
             )
             content.view[_MEMBERSHIP_OFFSET:] = encoded_record
             (self._file.save_under_new_root_secret if renewed else self._file.save)(content.view)
@@ -191,7 +195,7 @@ def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness
 
     Raises OperatorError if the state is damaged or incomplete: a module never replaces a lost identity by itself.
     """
-    file = ModuleFile(slot, disk, randomness)
+    file = EncryptedStateFile(slot, disk, randomness)
     content = file.read()
     if content is not None:
         with content:
@@ -210,7 +214,7 @@ def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness
     return state_store
 
 
-def _decode_state(file: ModuleFile, content: Secret, slot: RootSecretStorage) -> StateStore:
+def _decode_state(file: EncryptedStateFile, content: Secret, slot: RootSecretStorage) -> StateStore:
     signing = IdentityKey.from_secret(Secret.from_buffer(content.view[:_SEALING_KEY_OFFSET]))
     sealing = RecipientKey.from_secret(
         Secret.from_buffer(content.view[_SEALING_KEY_OFFSET:_PROPOSED_SEALING_KEY_OFFSET])

@@ -10,7 +10,7 @@ from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
-from keystead.core.keys.vault import KeyHandoverService, KeyMaterialForOwner
+from keystead.core.keys.vault import KeyMaterialForOwner, ServiceForHandingKeysToOwners
 from keystead.core.ports import Randomness
 from keystead.core.tokens.envelope import SealedContentType
 from keystead.core.tokens.handover import SEALED_KEY_CODEC, EncryptedMaterialForOwner, SealedKeyVersion
@@ -21,14 +21,14 @@ from keystead.primitives.sealing import NONCE_BYTES, prepare_key_for_derivation,
 from keystead.primitives.secret import Secret, wipe
 from keystead.services.security_module.vault.key_tokens import (
     DomainKeySealer,
-    TokenSealer,
+    KeyMaterialCipher,
     build_key_token_associated_data,
 )
 
 _HANDOVER_SECRET_BYTES: Final = 32
 
 
-class KeyHandoverToOwner(KeyHandoverService):
+class KeyHandoverToOwner(ServiceForHandingKeysToOwners):
     """Builds what Keystead stores for a key whose encrypted material is given to its owner.
 
     Each version's key token contains the secret that decrypts the material. Until the owner has confirmed receipt, it
@@ -43,7 +43,7 @@ class KeyHandoverToOwner(KeyHandoverService):
         token: Callable[[KeyMetadata, int, Secret], KeyTokenChange],
     ) -> None:
         """Use the vault's functions: ``material`` opens a regular key token, and ``token`` seals one."""
-        self._outer_layer = TokenSealer(domain_keys, SealedContentType.HANDED_OVER_KEY_TOKEN)
+        self._outer_layer = KeyMaterialCipher(domain_keys, SealedContentType.HANDED_OVER_KEY_TOKEN)
         self._randomness = randomness
         self._open_material = material
         self._seal_usable_token = token
@@ -55,7 +55,7 @@ class KeyHandoverToOwner(KeyHandoverService):
         owner does not receive the response.
         """
         tokens, versions = [], []
-        for number in _list_version_numbers(key.metadata):
+        for number in _list_key_versions_with_material(key.metadata):
             binding, nonce = (
                 build_key_token_associated_data(key.metadata, number),
                 self._randomness.generate_bytes(NONCE_BYTES),
@@ -74,20 +74,20 @@ class KeyHandoverToOwner(KeyHandoverService):
                 content = bytearray(_HANDOVER_SECRET_BYTES + len(sealed))
                 content[:_HANDOVER_SECRET_BYTES], content[_HANDOVER_SECRET_BYTES:] = half.view, sealed
             try:
-                tokens.append(self._outer_layer.seal(key.metadata, number, content))
+                tokens.append(self._outer_layer.encrypt(key.metadata, number, content))
             finally:
                 wipe(content)
             versions.append(SealedKeyVersion(number, sealed))
         return KeyMaterialForOwner(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
-    def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
+    def get_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
         """Return the ciphertext from ``encrypt_material_for_owner`` again, so that the owner can retry a download.
 
         Raises RecordError if the stored copy has been deleted.
         """
         versions = []
-        for number in _list_version_numbers(key.metadata):
-            with self._outer_layer.open(key, number) as content:
+        for number in _list_key_versions_with_material(key.metadata):
+            with self._outer_layer.decrypt(key, number) as content:
                 if len(content) <= _HANDOVER_SECRET_BYTES:
                     raise RecordError("the ciphertext of the key was deleted")
                 versions.append(SealedKeyVersion(number, bytes(content.view[_HANDOVER_SECRET_BYTES:])))
@@ -100,12 +100,12 @@ class KeyHandoverToOwner(KeyHandoverService):
         version. Raises RecordError.
         """
         tokens = []
-        for number in _list_version_numbers(key.metadata):
-            with self._outer_layer.open(key, number) as content:
-                tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HANDOVER_SECRET_BYTES]))
+        for number in _list_key_versions_with_material(key.metadata):
+            with self._outer_layer.decrypt(key, number) as content:
+                tokens.append(self._outer_layer.encrypt(key.metadata, number, content.view[:_HANDOVER_SECRET_BYTES]))
         return tuple(tokens)
 
-    def restore_material_returned_by_owner(
+    def restore_key_material_from_owners_copy(
         self, key: VerifiedKeyRecord, sealed_key: bytes
     ) -> tuple[KeyTokenChange, ...]:
         """Make a suspended key usable again from ``sealed_key``, the encrypted material that the key's owner kept.
@@ -115,11 +115,11 @@ class KeyHandoverToOwner(KeyHandoverService):
         """
         parts = {version.number: version.sealed for version in SEALED_KEY_CODEC.decode(sealed_key).versions}
         tokens = []
-        for number in _list_version_numbers(key.metadata):
+        for number in _list_key_versions_with_material(key.metadata):
             sealed = parts.get(number, b"")
             binding = build_key_token_associated_data(key.metadata, number)
             with (
-                self._outer_layer.open(key, number) as content,
+                self._outer_layer.decrypt(key, number) as content,
                 decrypt_secret(
                     content.view[:_HANDOVER_SECRET_BYTES],
                     DomainSeparationLabel.SUSPENDED_MATERIAL,
@@ -139,7 +139,7 @@ class KeyHandoverToOwner(KeyHandoverService):
         return self._outer_layer.rewrap(key, version)
 
 
-def _list_version_numbers(metadata: KeyMetadata) -> list[int]:
+def _list_key_versions_with_material(metadata: KeyMetadata) -> list[int]:
     return [version.number for version in metadata.versions if version.has_material]
 
 

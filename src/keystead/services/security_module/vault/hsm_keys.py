@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 from keystead.core.domain.state import DEVICE_KEY_BYTES, ID_SIZE
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
-from keystead.core.keys.vault import NewEncryptedKeyMaterial
+from keystead.core.keys.vault import EncryptedKeyMaterialToStore
 from keystead.core.tokens import key_token
 from keystead.core.tokens.envelope import SealedContentType
 from keystead.errors import DeviceUnavailable, FormatError, NotInDevice, RecordError, SealError
@@ -37,7 +37,7 @@ class HsmKeys:
         self._members: tuple[ModuleId, ...] = ()
         self._open_keys: OrderedDict[CacheKey, tuple[AccountId, HsmKeyHandle]] = OrderedDict()
 
-    def set_members(self, members: Iterable[ModuleId]) -> None:
+    def set_modules_with_hsms(self, members: Iterable[ModuleId]) -> None:
         """Set the list of modules that have an HSM, and close all key handles.
 
         From now on, each generated or rewrapped key is wrapped for the HSMs of these modules.
@@ -46,7 +46,7 @@ class HsmKeys:
         while self._open_keys:
             self._close(next(iter(self._open_keys)))
 
-    def generate(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
+    def generate(self, metadata: KeyMetadata, version: int) -> EncryptedKeyMaterialToStore:
         """Generate a key version in the HSM, and return it in the form in which it is stored.
 
         The key is wrapped once for each member's HSM, and these copies are then encrypted under the newest domain key.
@@ -54,7 +54,7 @@ class HsmKeys:
         """
         key = self._require_device().generate_key(metadata.key_id)
         try:
-            return NewEncryptedKeyMaterial(
+            return EncryptedKeyMaterialToStore(
                 self._seal_token(metadata, version, key), key_token.compute_material_id(metadata.key_id, key, b"")
             )
         finally:

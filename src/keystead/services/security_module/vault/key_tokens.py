@@ -22,7 +22,7 @@ class DomainKeySealer(Protocol):
         """Decrypt data that ``seal`` encrypted under a domain key; raises FormatError, SealError."""
 
 
-class TokenSealer:
+class KeyMaterialCipher:
     """Encrypts and decrypts key tokens (the stored material of key versions) of one content type."""
 
     def __init__(self, domain_keys: DomainKeySealer, sealed_class: SealedContentType) -> None:
@@ -30,14 +30,14 @@ class TokenSealer:
         self._domain_keys = domain_keys
         self._class = sealed_class
 
-    def seal(self, metadata: KeyMetadata, version: int, content: Buffer) -> KeyTokenChange:
+    def encrypt(self, metadata: KeyMetadata, version: int, content: Buffer) -> KeyTokenChange:
         """Encrypt ``content`` under the newest domain key, for storage as one version of a KMS key."""
         domain_key, token = self._domain_keys.seal(
             self._class, content, build_key_token_associated_data(metadata, version)
         )
         return KeyTokenChange(version, domain_key, token)
 
-    def open(self, key: VerifiedKeyRecord, version: int) -> Secret:
+    def decrypt(self, key: VerifiedKeyRecord, version: int) -> Secret:
         """Decrypt the stored content of one version of a KMS key; raises RecordError. The caller wipes the result."""
         try:
             return self._domain_keys.decrypt_sealed_object(
@@ -48,8 +48,8 @@ class TokenSealer:
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a key version's stored material under the newest domain key; raises RecordError."""
-        with self.open(key, version) as content:
-            return self.seal(key.metadata, version, content.view)
+        with self.decrypt(key, version) as content:
+            return self.encrypt(key.metadata, version, content.view)
 
 
 def build_key_token_associated_data(metadata: KeyMetadata, version: int) -> bytes:

@@ -31,7 +31,7 @@ ON_DEMAND_THREAD_NICENESS: Final = 5
 At the lowest priority, a busy host would starve it.
 """
 
-_KEY_VALIDATION_DELAY_FACTOR: Final = 4
+_COOLDOWN_TO_VALIDATION_TIME_RATIO: Final = 4
 """After validating a key, wait this many times as long as it took before validating another."""
 _MAX_CACHED_KEY_VALIDATIONS: Final = 64
 """Number of validated keys whose digest is cached, so that they need no second check."""
@@ -39,7 +39,7 @@ _MAX_CACHED_KEY_VALIDATIONS: Final = 64
 Job: TypeAlias = Callable[[], None]
 
 
-class BackgroundWorker:
+class KeyGenerationThread:
     """Runs jobs one by one in a daemon thread."""
 
     def __init__(self, priority: int = _BACKGROUND_THREAD_NICENESS) -> None:
@@ -118,7 +118,7 @@ class RsaKeyPool:
         finally:
             if self._background is not None:
                 ended = monotonic()
-                self._next_check = ended + _KEY_VALIDATION_DELAY_FACTOR * (ended - started)
+                self._next_check = ended + _COOLDOWN_TO_VALIDATION_TIME_RATIO * (ended - started)
         self._validated_digests[digest] = None
         if len(self._validated_digests) > _MAX_CACHED_KEY_VALIDATIONS:
             del self._validated_digests[next(iter(self._validated_digests))]

@@ -21,7 +21,7 @@ from typing import Final, TypeAlias
 
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys import vault
-from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion, Suspension
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER, KeyMetadata, KeyVersion, Suspension
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, VerifiedKeyRecord, verify_key_record
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer, Randomness
@@ -59,12 +59,12 @@ from keystead.primitives.wrapping import unwrap_imported_material
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.vault.handover import KeyHandoverToOwner
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
-from keystead.services.security_module.vault.key_tokens import TokenSealer, build_key_token_associated_data
+from keystead.services.security_module.vault.key_tokens import KeyMaterialCipher, build_key_token_associated_data
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
 
 SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
-MAX_CACHED_TOKENS: Final = 4096
-_MIN_FORMAT_LEVEL_FOR_BATCH_BLOBS: Final = 2
+MAX_CACHED_KEY_TOKENS: Final = 4096
+_MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS: Final = 2
 """The format level from which the ciphertexts of a batch may share one derived message key (a *series*)."""
 _MAX_NONCES_PER_RANDOM_READ: Final = 64
 _ZEROED_KEY: Final = bytes(SYMMETRIC_KEY_BYTES)
@@ -100,31 +100,33 @@ class CipherForSuspendedKeys:
 
     def __init__(self, domain_keys: DomainKeys, randomness: Randomness) -> None:
         """Use these domain keys for the outer layer."""
-        self._outer_layer = TokenSealer(domain_keys, SealedContentType.SUSPENDED_KEY_TOKEN)
+        self._outer_layer = KeyMaterialCipher(domain_keys, SealedContentType.SUSPENDED_KEY_TOKEN)
         self._randomness = randomness
 
-    def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> KeyTokenChange:
+    def seal(
+        self, metadata: KeyMetadata, version: int, suspension_key: PreparedKey, material: Secret
+    ) -> KeyTokenChange:
         """Encrypt a key version's material under ``suspension_key``, and the result under the newest domain key."""
         nonce = self._randomness.generate_bytes(NONCE_BYTES)
         sealed = seal(
-            lock_key,
+            suspension_key,
             DomainSeparationLabel.SUSPENDED_MATERIAL,
             nonce,
             material.view,
             build_key_token_associated_data(metadata, version),
         )
-        return self._outer_layer.seal(metadata, version, nonce + sealed)
+        return self._outer_layer.encrypt(metadata, version, nonce + sealed)
 
-    def open(self, key: VerifiedKeyRecord, version: int, lock_key: PreparedKey) -> Secret:
+    def open(self, key: VerifiedKeyRecord, version: int, suspension_key: PreparedKey) -> Secret:
         """Decrypt the material of one version of a suspended key. The caller wipes the result.
 
         Raises RecordError if the domain key cannot decrypt the outer layer, and SealError if ``suspension_key`` cannot
         decrypt the inner layer.
         """
-        with self._outer_layer.open(key, version) as content:
+        with self._outer_layer.decrypt(key, version) as content:
             locked = bytes(content.view)
         return decrypt_secret(
-            lock_key,
+            suspension_key,
             DomainSeparationLabel.SUSPENDED_MATERIAL,
             locked[:NONCE_BYTES],
             locked[NONCE_BYTES:],
@@ -236,7 +238,7 @@ class DomainVault:
         Batch operations use this. The ciphertexts then have a newer format, so this has no effect until the upgrade
         that allows that format is finished.
         """
-        self._series = {} if self.permitted_level.allows(_MIN_FORMAT_LEVEL_FOR_BATCH_BLOBS) else None
+        self._series = {} if self.permitted_level.allows(_MIN_FORMAT_LEVEL_FOR_BATCH_CIPHERTEXTS) else None
         try:
             yield
         finally:
@@ -267,9 +269,9 @@ class DomainVault:
         self._discard_nonces()
         return fresh
 
-    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> vault.NewEncryptedKeyMaterial:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> vault.EncryptedKeyMaterialToStore:
         """Generate the material of a key version, and return it encrypted under the domain key."""
-        if metadata.is_in_domain_hsms:
+        if metadata.is_in_built_in_key_store:
             return self._hsm_keys.generate(metadata, version)
         with self._generate_material(metadata.spec) as secret:
             return self.seal_material(
@@ -345,9 +347,9 @@ class DomainVault:
 
     def seal_material(
         self, metadata: KeyMetadata, version: int, material: vault.PlaintextMaterial
-    ) -> vault.NewEncryptedKeyMaterial:
+    ) -> vault.EncryptedKeyMaterialToStore:
         """Encrypt the material of a KMS key version under the newest domain key, for storage."""
-        return vault.NewEncryptedKeyMaterial(
+        return vault.EncryptedKeyMaterialToStore(
             self._seal_key_token(metadata, version, material.secret), material.id, material.public_key
         )
 
@@ -394,12 +396,12 @@ class DomainVault:
         """
         self.permitted_level.require_at_least(level)
 
-    def seal_metadata(self, written: bytes) -> vault.SealedKeyMetadata:
+    def encrypt_metadata(self, written: bytes) -> vault.SealedKeyMetadata:
         """Return the metadata record, sealed under the newest domain key."""
         domain_key, sealed = self._domain_keys.seal(SealedContentType.KEY_HEAD, written, b"")
         return vault.SealedKeyMetadata(domain_key, sealed)
 
-    def open_metadata(self, sealed: bytes) -> bytes:
+    def decrypt_metadata(self, sealed: bytes) -> bytes:
         """Decrypt a key's metadata record; raises RecordError if decryption fails."""
         try:
             envelope = Envelope.decode(sealed, SealedContentType.KEY_HEAD)
@@ -410,25 +412,25 @@ class DomainVault:
 
     def open_record(self, record: KeyRecord) -> VerifiedKeyRecord:
         """Decrypt and verify a key record; raises RecordError if that fails, or its parts do not belong together."""
-        return verify_key_record(self.open_metadata(record.head), record)
+        return verify_key_record(self.decrypt_metadata(record.head), record)
 
     def rewrap_token(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a version's material under the newest domain key; raises RecordError."""
         suspended = key.metadata.suspended
         if suspended is not None:
-            return (self._handover if suspended.is_handed_over else self._suspended).rewrap(key, version)
+            return (self._handover if suspended.is_material_handed_to_owner else self._suspended).rewrap(key, version)
         return (
             self._hsm_keys.rewrap(key, version)
-            if key.metadata.is_in_domain_hsms
+            if key.metadata.is_in_built_in_key_store
             else self._reencrypt_material_for_new_version(key, version, version)
         )
 
-    def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> vault.SuspendedMaterial:
+    def suspend_key(self, key: VerifiedKeyRecord, public_key: bytes) -> vault.SuspendedMaterial:
         """Encrypt all material of a KMS key under a new symmetric key, and wrap that key with the owner's RSA key.
 
         Raises FormatError, RecordError.
         """
-        owner = wrapping.validate_suspension_public_key(public_key)
+        owner = wrapping.validate_owner_public_key(public_key)
         lock_key, lock = wrapping.generate_suspension_key(public_key, self._randomness)
         tokens = []
         with lock_key:
@@ -461,7 +463,7 @@ class DomainVault:
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a key's pending material as version number ``version``, to rotate the key; raises RecordError."""
-        return self._reencrypt_material_for_new_version(key, PENDING_VERSION_NUMBER, version)
+        return self._reencrypt_material_for_new_version(key, PENDING_KEY_VERSION_NUMBER, version)
 
     def _discard_nonces(self) -> None:
         """Discard the pre-generated nonces. Call this before encrypting a newly generated secret.
@@ -512,7 +514,7 @@ class DomainVault:
         cache_key = (key.sealed, key.get_token(version))
         prepared = self._symmetric_keys.get(cache_key)
         if prepared is None:
-            is_in_software = not key.metadata.is_in_domain_hsms
+            is_in_software = not key.metadata.is_in_built_in_key_store
             prepared = (
                 self._open_and_prepare_key(key, version, cache_key)
                 if is_in_software
@@ -568,7 +570,7 @@ class DomainVault:
     ) -> KeyTokenParts:
         """Parse a key version's encrypted material (its key token) without decrypting it, and cache the result."""
         token = _parse_token(key, version, cache_key[1])
-        if len(self._tokens) >= MAX_CACHED_TOKENS:
+        if len(self._tokens) >= MAX_CACHED_KEY_TOKENS:
             self._tokens.popitem(last=False)
         self._tokens[cache_key] = token
         return token

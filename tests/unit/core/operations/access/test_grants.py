@@ -465,7 +465,7 @@ def test_grants_are_shown_with_arns() -> None:
     kept = {"GranteePrincipal": "AIDA1", "RetiringPrincipal": "AIDA2", "Constraints": context}
     answer = {"Grants": [kept, {"GranteePrincipal": "AIDA2"}], "Truncated": False}
     shown = [kept | {"GranteePrincipal": ALICE}, {"GranteePrincipal": "AIDA2"}]
-    assert grants.map_grant_principals(answer, lambda name: ALICE if name == "AIDA1" else name) == {
+    assert grants.rename_principals_in_grants(answer, lambda name: ALICE if name == "AIDA1" else name) == {
         "Grants": shown,
         "Truncated": False,
     }
@@ -514,7 +514,7 @@ def test_grantable_operations_depend_on_key_usage(service: SimulatedService, key
     record = service.records[key_id]
     metadata = msgspec.structs.replace(service.read_key_metadata(key_id), spec="ECC_NIST_P256", usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
-        service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
+        service.vault.encrypt_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     with expect_service_error("ValidationException"):
         _grant(service, key_id, "Encrypt")

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord
-from keystead.core.operations.listing import KEYS_PER_RETIRABLE_GRANTS_PAGE
+from keystead.core.operations.listing import MAX_KEYS_TO_SCAN_FOR_GRANTS
 from keystead.core.operations.paging import encode_marker
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, Region
@@ -89,7 +89,7 @@ def test_an_account_must_be_given_as_the_arn_of_its_root_user(service: Simulated
 @pytest.mark.parametrize("limit", [1, 2, 3, 50, 100])
 def test_pages_contain_every_grant_once(service: SimulatedService, limit: int) -> None:
     """For all page sizes, including pages that end within a key or at the maximum number of keys."""
-    keys = sorted(service.create() for _ in range(2 * KEYS_PER_RETIRABLE_GRANTS_PAGE + 3))
+    keys = sorted(service.create() for _ in range(2 * MAX_KEYS_TO_SCAN_FOR_GRANTS + 3))
     wanted = [
         (service.read_key_metadata(key).arn, one)
         for key in keys
@@ -124,7 +124,7 @@ def test_a_page_ends_when_the_account_is_throttled(service: SimulatedService) ->
 
 def test_an_empty_page_can_have_a_marker(service: SimulatedService) -> None:
     """All of its keys may be deleted."""
-    keys = sorted(service.create() for _ in range(KEYS_PER_RETIRABLE_GRANTS_PAGE + 1))
+    keys = sorted(service.create() for _ in range(MAX_KEYS_TO_SCAN_FOR_GRANTS + 1))
     *_, last = [grant(service, key) for key in keys]
     for key in keys[:-1]:
         service.call("ScheduleKeyDeletion", key_id=key, pending_window_in_days=7)
@@ -194,7 +194,7 @@ def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
     wanted = [(service.read_key_metadata(key).arn, grant(service, key)) for key in (one, two)]
     other, crowd = (
         service.create(),
-        [service.records[key] for key in sorted(service.create() for _ in range(KEYS_PER_RETIRABLE_GRANTS_PAGE + 2))],
+        [service.records[key] for key in sorted(service.create() for _ in range(MAX_KEYS_TO_SCAN_FOR_GRANTS + 2))],
     )
     grant(service, other, CAROL)
     honest = [service.records[key] for key in (one, two)]
@@ -226,7 +226,7 @@ def test_a_page_covers_one_region_and_begins_at_its_marker(service: SimulatedSer
         grant(service, key)
     first = service.call("ListRetirableGrants", retiring_principal=BOB, limit=1)
     record = service.records[two]
-    foreign = service.vault.seal_metadata(
+    foreign = service.vault.encrypt_metadata(
         encode_metadata(msgspec.structs.replace(service.read_key_metadata(two), region=Region("us-west-2")))
     ).head
     service.tamper = lambda _: (KeyRecord(foreign, {}, {GRANTS_ATTACHMENT: record.attachments[GRANTS_ATTACHMENT]}),)

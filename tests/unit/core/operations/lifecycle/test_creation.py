@@ -159,7 +159,7 @@ def test_the_metadata_record_does_not_contain_material(service: SimulatedService
         record.head,
         *record.tokens.values(),
         *record.attachments.values(),
-        service.vault.open_metadata(record.head),
+        service.vault.decrypt_metadata(record.head),
     )
     assert not any(material in row for row in rows)
 

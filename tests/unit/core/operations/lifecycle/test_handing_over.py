@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DroppedKey
+from keystead.core.domain.state import DroppedDomainKey
 from keystead.core.protocols.aws_json.extension import (
     CONFIRM_HANDOVER_OPERATION,
     DESCRIBE_SUSPENSION_OPERATION,
@@ -99,7 +99,7 @@ def test_the_status_is_pending_until_nobody_else_has_a_copy(owner: Owner) -> Non
 
     sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     domain = owner.service.domain
-    gone = (DroppedKey(domain.domain_keys[0].id, 1, 2),)
+    gone = (DroppedDomainKey(domain.domain_keys[0].id, 1, 2),)
     dropped = replace(domain, version=2, domain_keys=(), dropped=gone, holders=())
     owner.service.domain = dropped
     assert status() == ("SUSPEND_PENDING", False)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DroppedKey
+from keystead.core.domain.state import DroppedDomainKey
 from keystead.core.protocols.aws_json.extension import (
     DECRYPT_BATCH_OPERATION,
     END_KEY_MATERIAL_OPERATION,
@@ -105,7 +105,7 @@ def test_destruction_is_complete_when_copies_are_unreadable(rotated_key: Rotated
     rotated_key.call_end_key_material(1)
     domain = rotated_key.service.domain
     (entry,) = domain.domain_keys
-    gone = DroppedKey(entry.id, 1, 2)
+    gone = DroppedDomainKey(entry.id, 1, 2)
     rotated_key.service.domain = replace(domain, version=2, domain_keys=(), dropped=(gone,), holders=())
     assert rotated_key.list_materials()[0].material_status == "END_COMPLETE"
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainState, DroppedKey, SealingKeyStatus
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainState, DroppedDomainKey, SealingKeyStatus
 from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS, encode_metadata
 from keystead.core.keys.record import KeyRecord
 from keystead.core.keys.shredding import compute_shredding_progress
@@ -65,7 +65,11 @@ def make_state_with_dropped_key(domain: DomainState, fate: SealingKeyStatus = Se
     (holder,) = domain.holders
     gone = replace(holder, fate=fate, until=0 if fate is SealingKeyStatus.HOLDS else 4)
     return replace(
-        domain, version=4, domain_keys=(), dropped=(DroppedKey(entry.id, entry.added_version, 4),), holders=(gone,)
+        domain,
+        version=4,
+        domain_keys=(),
+        dropped=(DroppedDomainKey(entry.id, entry.added_version, 4),),
+        holders=(gone,),
     )
 
 
@@ -224,15 +228,15 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
     (version,) = service.read_key_metadata(key_id).versions
     metadata = replace(service.read_key_metadata(key_id), versions=(replace(version, token=sha256(moved)),))
     service.records[key_id] = KeyRecord(
-        service.vault.seal_metadata(encode_metadata(metadata)).head, {1: moved}, record.attachments
+        service.vault.encrypt_metadata(encode_metadata(metadata)).head, {1: moved}, record.attachments
     )
-    gone = DroppedKey(later.id, later.added_version, 9)
+    gone = DroppedDomainKey(later.id, later.added_version, 9)
     renewed = replace(holder, fate=SealingKeyStatus.RENEWED, until=9)
     service.domain = replace(domain, version=9, dropped=(gone,), holders=(other, renewed))
     first = get_shredding_progress(service, key_id)
     assert (first.shredding_status, first.awaited_domain_keys) == ("SHRED_PENDING", [entry.id.hex()])
     assert first.materials[0].domain_key_status == "DROPPED"
-    both = (gone, DroppedKey(entry.id, entry.added_version, 10))
+    both = (gone, DroppedDomainKey(entry.id, entry.added_version, 10))
     service.domain = replace(domain, version=10, domain_keys=(), dropped=both, holders=(other, renewed))
     assert get_shredding_progress(service, key_id).shredding_status == "SHRED_PENDING"
     service.domain = replace(service.domain, holders=(replace(other, fate=SealingKeyStatus.DESTROYED), renewed))
@@ -322,7 +326,7 @@ def test_a_primary_key_with_replicas_cannot_be_shredded(
     assert metadata.multi_region is not None
     metadata = replace(metadata, multi_region=replace(metadata.multi_region, replicas=(Region("us-west-2"),)))
     service.records[key_id] = KeyRecord(
-        service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
+        service.vault.encrypt_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     with expect_service_error(
         "KMSInvalidStateException", f"{metadata.arn} has replica keys. Shred the replicas first."

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_public_key
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DroppedKey, SealingKeyStatus
+from keystead.core.domain.state import DroppedDomainKey, SealingKeyStatus
 from keystead.core.protocols.aws_json.extension import (
     DESCRIBE_SUSPENSION_OPERATION,
     PUT_SHREDDING_RULE_OPERATION,
@@ -284,7 +284,7 @@ def test_describe_suspension_reports_usable_copies(
         service.domain,
         version=4,
         domain_keys=(),
-        dropped=(DroppedKey(entry.id, entry.added_version, 4),),
+        dropped=(DroppedDomainKey(entry.id, entry.added_version, 4),),
         holders=(replace(holder, fate=fate, until=4),),
     )
     after = described()

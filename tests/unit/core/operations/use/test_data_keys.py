@@ -46,7 +46,7 @@ def test_data_keys_are_not_stored(service: SimulatedService) -> None:
     key_id = service.create()
     answer = service.call("GenerateDataKey", key_id=key_id, key_spec="AES_256")
     record = service.records[key_id]
-    rows = (service.vault.open_metadata(record.head), *record.tokens.values(), *record.attachments.values())
+    rows = (service.vault.decrypt_metadata(record.head), *record.tokens.values(), *record.attachments.values())
     assert not any(form in row for form in (answer.plaintext, answer.ciphertext_blob) for row in rows)
 
 

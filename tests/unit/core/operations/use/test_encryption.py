@@ -151,7 +151,7 @@ def test_keys_of_other_usages_do_not_encrypt(service: SimulatedService) -> None:
     record = service.records[key_id]
     metadata = msgspec.structs.replace(service.read_key_metadata(key_id), usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
-        service.vault.seal_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
+        service.vault.encrypt_metadata(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     requests: dict[str, dict[str, Any]] = {
         "Encrypt": {"key_id": key_id, "plaintext": b"x"},

@@ -166,7 +166,7 @@ def test_data_in_the_hsms_moves_to_a_key_in_the_hsms(service: SimulatedService) 
     old = service.create(policy=POLICY, origin="AWS_CLOUDHSM", custom_key_store_id="hsm")
     service.authorizer.denied = {REKEY_TO_OTHER_KEY_ACTION}
     new = KeyId(rekey(service, old, "alias/new").new_key_id.rpartition("/")[2])
-    assert service.read_key_metadata(new).is_in_domain_hsms
+    assert service.read_key_metadata(new).is_in_built_in_key_store
     place = [action for action, _ in service.authorizer.permissions].index("kms:CreateKey")
     assert service.authorizer.get_condition_values(place)["kms:keyorigin"] == "AWS_CLOUDHSM"
     rekey(service, old, new)

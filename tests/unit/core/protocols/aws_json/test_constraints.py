@@ -5,7 +5,7 @@ from base64 import b64encode
 
 import pytest
 
-from keystead.core.protocols.aws_json.constraints import ALWAYS_ACCEPTED_BODY_BYTES, get_body_limit
+from keystead.core.protocols.aws_json.constraints import MIN_BODY_SIZE_LIMIT_BYTES, get_body_limit
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.shapes import OPERATIONS
 
@@ -49,4 +49,4 @@ def test_the_longest_request_passes(operation: str) -> None:
 @pytest.mark.parametrize("operation", sorted(OPERATIONS))
 def test_every_limit_is_below_a_mebibyte(operation: str) -> None:
     """For all operations."""
-    assert ALWAYS_ACCEPTED_BODY_BYTES <= get_body_limit(operation) < 2**20
+    assert MIN_BODY_SIZE_LIMIT_BYTES <= get_body_limit(operation) < 2**20

@@ -9,14 +9,14 @@ from keystead.core.protocols.module_session.messages import (
     Attach,
     AttachResponse,
     Negotiate,
-    NumberedRequest,
+    RequestEnvelope,
     decode_call,
     encode_reply,
 )
 from keystead.core.protocols.module_session.operator_connection import (
-    DecryptedResponseEvent,
+    ControlReplyReceived,
+    DecryptedResponse,
     OperatorSideConnection,
-    ReplyEvent,
 )
 from keystead.identifiers import ModuleId
 from keystead.primitives.hpke import RecipientKey
@@ -87,9 +87,9 @@ class Wire:
         assert isinstance(call.request, Attach)
         answer = self.answer_attach(call)
         heard = self.near.receive(encode_reply(call.number, answer))
-        assert heard == ReplyEvent(answer)
+        assert heard == ControlReplyReceived(answer)
 
-    def answer_attach(self, call: NumberedRequest) -> AttachResponse:
+    def answer_attach(self, call: RequestEnvelope) -> AttachResponse:
         """Respond to Attach as the module does."""
         assert isinstance(call.request, Attach)
         owner, key = self.module.open_operator_key_token(call.request.operator_key_token)
@@ -97,15 +97,15 @@ class Wire:
 
     def request(self, content: bytes) -> bytes:
         """Return the request as the module decrypts it."""
-        return self.deliver(self.near.seal(content))
+        return self.deliver(self.near.seal_request(content))
 
     def deliver(self, frame: bytes) -> bytes:
         """Let the module decrypt a frame."""
         now = self.module.domain.clock.now()
-        return bytes(self.far.open(self.tamper(frame), self.module.operators, now)[1])
+        return bytes(self.far.open_request(self.tamper(frame), self.module.operators, now)[1])
 
     def respond(self, content: bytes) -> bytes:
         """Return the response as the operator decrypts it."""
-        heard = self.near.receive(self.tamper(self.far.seal(content)))
-        assert isinstance(heard, DecryptedResponseEvent)
+        heard = self.near.receive(self.tamper(self.far.seal_response(content)))
+        assert isinstance(heard, DecryptedResponse)
         return bytes(heard.content)

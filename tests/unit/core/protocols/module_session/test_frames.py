@@ -29,7 +29,7 @@ from keystead.core.protocols.module_session.messages import (
     decode_call,
     encode_reply,
 )
-from keystead.core.protocols.module_session.operator_connection import FrameRejectionEvent, OperatorSideConnection
+from keystead.core.protocols.module_session.operator_connection import OperatorSideConnection, RequestRejectedByModule
 from keystead.errors import (
     AlreadyAttached,
     ForgedFrame,
@@ -84,7 +84,7 @@ def test_a_module_needs_only_the_operator_s_messages() -> None:
     assert isinstance(attach.request, Attach)
     owner, key = peers.modules[1].open_operator_key_token(attach.request.operator_key_token)
     wire.near.receive(encode_reply(attach.number, AttachResponse(owner.expires)))
-    frame = wire.near.seal(b"request")
+    frame = wire.near.seal_request(b"request")
     far = create_server_endpoint(key, ConnectionIdentity.from_greeting(wire.far.greeting, attach.request.client_nonce))
     assert far.receiver.open(frame) == b"request"
 
@@ -117,40 +117,40 @@ def test_only_the_handshake_uses_public_keys() -> None:
 
 
 def _send_replayed_frame(wire: Wire) -> None:
-    frame = wire.near.seal(b"once")
+    frame = wire.near.seal_request(b"once")
     wire.deliver(frame)
     wire.deliver(frame)
 
 
 def _send_reordered_frame(wire: Wire) -> None:
-    wire.near.seal(b"first")
-    wire.deliver(wire.near.seal(b"second"))
+    wire.near.seal_request(b"first")
+    wire.deliver(wire.near.seal_request(b"second"))
 
 
 def _send_reflected_frame(wire: Wire) -> None:
-    wire.deliver(wire.far.seal(b"to the operator"))
+    wire.deliver(wire.far.seal_response(b"to the operator"))
 
 
 def _send_frame_for_another_module(wire: Wire) -> None:
     peers, session = wire.peers, wire.session
-    wire.deliver(peers.connect_with_session(peers.modules[1], session).near.seal(b"for another"))
+    wire.deliver(peers.connect_with_session(peers.modules[1], session).near.seal_request(b"for another"))
 
 
 def _send_frame_for_another_module_run(wire: Wire) -> None:
     peers = wire.peers
     wire.deliver(
-        peers.connect_with_session(peers.domain.start_module(0, peers.randomness), wire.session).near.seal(
+        peers.connect_with_session(peers.domain.start_module(0, peers.randomness), wire.session).near.seal_request(
             b"for another"
         )
     )
 
 
 def _send_frame_for_another_connection(wire: Wire) -> None:
-    wire.deliver(wire.peers.connect_with_session(wire.module, wire.session).near.seal(b"for another"))
+    wire.deliver(wire.peers.connect_with_session(wire.module, wire.session).near.seal_request(b"for another"))
 
 
 def _send_forged_frame(wire: Wire) -> None:
-    frame = bytearray(wire.near.seal(b"true"))
+    frame = bytearray(wire.near.seal_request(b"true"))
     frame[-1] ^= 1
     wire.deliver(bytes(frame))
 
@@ -163,7 +163,7 @@ def _send_frame_of_another_session(wire: Wire) -> None:
     near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, greeting))
     call = decode_call(near.attach_session(other, wire.client_nonce))
     near.receive(encode_reply(call.number, AttachResponse(other.expires)))
-    wire.deliver(near.seal(b"same place, other key"))
+    wire.deliver(near.seal_request(b"same place, other key"))
 
 
 def _send_after_session_expiry(wire: Wire) -> None:
@@ -177,21 +177,21 @@ def _send_as_removed_operator(wire: Wire) -> None:
 
 
 def _send_frame_with_wrong_version(wire: Wire) -> None:
-    frame = wire.near.seal(b"new")
+    frame = wire.near.seal_request(b"new")
     wire.deliver(frame[:1] + b"\x02" + frame[2:])
 
 
 def _send_frame_with_invalid_direction(wire: Wire) -> None:
-    frame = wire.near.seal(b"sideways")
+    frame = wire.near.seal_request(b"sideways")
     wire.deliver(frame[:2] + b"\x03" + frame[3:])
 
 
 def _send_truncated_frame(wire: Wire) -> None:
-    wire.deliver(wire.near.seal(b"whole")[: FRAME_HEADER_BYTES - 1])
+    wire.deliver(wire.near.seal_request(b"whole")[: FRAME_HEADER_BYTES - 1])
 
 
 def _send_header_only(wire: Wire) -> None:
-    wire.deliver(wire.near.seal(b"whole")[:FRAME_HEADER_BYTES])
+    wire.deliver(wire.near.seal_request(b"whole")[:FRAME_HEADER_BYTES])
 
 
 REFUSALS: list[tuple[str, Callable[[Wire], None], type[Refusal]]] = [
@@ -235,24 +235,24 @@ def test_the_operator_refuses_invalid_responses() -> None:
     """Replayed, reflected, or from another connection."""
     peers = Peers()
     wire = peers.connect_with_session()
-    response = wire.far.seal(b"answer")
+    response = wire.far.seal_response(b"answer")
     wire.near.receive(response)
     with pytest.raises(ReplayedFrame):
         wire.near.receive(response)
     with pytest.raises(ReflectedFrame):
-        wire.near.receive(wire.near.seal(b"own"))
+        wire.near.receive(wire.near.seal_request(b"own"))
     with pytest.raises(WrongConnection):
-        wire.near.receive(peers.connect_with_session(wire.module, wire.session).far.seal(b"answer"))
+        wire.near.receive(peers.connect_with_session(wire.module, wire.session).far.seal_response(b"answer"))
 
 
 def test_a_refused_frame_does_not_change_the_receiver() -> None:
     """The genuine frame with the same number still opens."""
     wire = Peers().connect_with_session()
-    true = wire.far.seal(b"true")
+    true = wire.far.seal_response(b"true")
     forged = true[:-1] + bytes((true[-1] ^ 1,))
     with pytest.raises(ForgedFrame):
         wire.near.receive(forged)
-    assert wire.near.receive(true) == operator_connection.DecryptedResponseEvent(bytearray(b"true"))
+    assert wire.near.receive(true) == operator_connection.DecryptedResponse(bytearray(b"true"))
 
 
 def test_a_session_of_another_operator_is_refused() -> None:
@@ -300,12 +300,12 @@ def test_a_connection_is_attached_once() -> None:
 def test_a_frame_before_the_attach_is_refused_at_both_ends() -> None:
     """Without a session nothing is encrypted or decrypted."""
     peers = Peers()
-    frame = peers.connect_with_session().near.seal(b"early")
+    frame = peers.connect_with_session().near.seal_request(b"early")
     wire = peers.connect()
     with pytest.raises(NotAttached):
-        wire.far.seal(b"early")
+        wire.far.seal_response(b"early")
     with pytest.raises(NotAttached):
-        wire.near.seal(b"early")
+        wire.near.seal_request(b"early")
     with pytest.raises(NotAttached):
         wire.near.receive(frame)
     with pytest.raises(NotAttached):
@@ -327,7 +327,7 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
         nonces = [bytes(16), bytes(16)]
     for wire, nonce in zip((first, second), nonces, strict=True):
         wire.attach(session, nonce)
-    one, other = first.near.seal(b"same"), second.near.seal(b"same")
+    one, other = first.near.seal_request(b"same"), second.near.seal_request(b"same")
     assert one[FRAME_HEADER_BYTES:] != other[FRAME_HEADER_BYTES:]
     with pytest.raises(WrongConnection):
         second.deliver(one)
@@ -336,7 +336,7 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
 def test_directions_have_different_keys() -> None:
     """The same content with the same number has another ciphertext."""
     wire = Peers().connect_with_session()
-    assert wire.near.seal(b"same")[FRAME_HEADER_BYTES:] != wire.far.seal(b"same")[FRAME_HEADER_BYTES:]
+    assert wire.near.seal_request(b"same")[FRAME_HEADER_BYTES:] != wire.far.seal_response(b"same")[FRAME_HEADER_BYTES:]
 
 
 def test_the_number_of_frames_is_limited() -> None:
@@ -395,7 +395,7 @@ def test_responses_come_in_the_order_of_calls() -> None:
 
 
 def _assert_not_attached(near: OperatorSideConnection) -> None:
-    for use in (near.seal, near.receive):
+    for use in (near.seal_request, near.receive):
         with pytest.raises(NotAttached):
             use(b"\x02")
 
@@ -422,7 +422,7 @@ def test_unexpected_responses_violate_the_protocol() -> None:
         with pytest.raises(FormatError):
             near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, AttachResponse(1)))
     refused = ErrorResponse(ForgedFrame.number, "")
-    assert wire.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, refused)) == FrameRejectionEvent(refused)
+    assert wire.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, refused)) == RequestRejectedByModule(refused)
 
 
 def test_nothing_is_attached_before_the_greeting() -> None:
@@ -434,10 +434,10 @@ def test_nothing_is_attached_before_the_greeting() -> None:
 def test_every_state_can_end() -> None:
     """A connection can be lost in any state, and stays closed."""
     for far in connection.ConnectionState:
-        assert connection.TRANSITIONS[far, connection.ConnectionTransition.END] is connection.ConnectionState.CLOSED
+        assert connection.TRANSITIONS[far, connection.ConnectionStateChange.END] is connection.ConnectionState.CLOSED
     for near in operator_connection.ClientConnectionState:
         assert (
-            operator_connection.TRANSITIONS[near, operator_connection.ClientConnectionTransition.END]
+            operator_connection.TRANSITIONS[near, operator_connection.ClientStateChange.END]
             is operator_connection.ClientConnectionState.CLOSED
         )
     out_of_far = {after for (state, _), after in connection.TRANSITIONS.items() if state.value == "closed"}
@@ -453,6 +453,6 @@ def test_an_ended_connection_has_no_keys() -> None:
     wire = Peers().connect_with_session()
     wire.near.close()
     wire.far.close()
-    for seal in (wire.near.seal, wire.far.seal):
+    for seal in (wire.near.seal_request, wire.far.seal_response):
         with pytest.raises(NotAttached):
             seal(b"after the end")

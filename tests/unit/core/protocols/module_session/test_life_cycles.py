@@ -29,9 +29,9 @@ def format_life_cycle_table(title: str, transitions: Mapping[tuple[State, Event]
     "table",
     [
         format_life_cycle_table(
-            "Operator's end", operator_connection.TRANSITIONS, operator_connection.ClientConnectionTransition
+            "Operator's end", operator_connection.TRANSITIONS, operator_connection.ClientStateChange
         ),
-        format_life_cycle_table("Module's end", connection.TRANSITIONS, connection.ConnectionTransition),
+        format_life_cycle_table("Module's end", connection.TRANSITIONS, connection.ConnectionStateChange),
     ],
     ids=["operator", "module"],
 )

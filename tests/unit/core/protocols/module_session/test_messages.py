@@ -13,7 +13,6 @@ from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyToke
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.core.protocols.module_session import messages, work
 from keystead.core.protocols.module_session.messages import (
-    AbandonConfirmationResponse,
     AdoptGenesis,
     ApplyReplication,
     ApplyReplicationResponse,
@@ -21,53 +20,54 @@ from keystead.core.protocols.module_session.messages import (
     AttachResponse,
     AttestDestruction,
     AttestDue,
+    ConsentToAbandonResponse,
+    DamagedKeyPartsResponse,
     DiscardDamage,
-    DiscardDamageResponse,
     DiskSpace,
+    DomainTokenInstalledResponse,
     DomainTokenResponse,
     EndDue,
     ErrorResponse,
-    ExpiryStatementsResponse,
-    ExportedTokenKeyResponse,
     ExportRandomKey,
     FindDamage,
-    FindDamageResponse,
     FindPendingReplication,
-    FormatLevelResponse,
     GenesisSignatureResponse,
     Greeting,
     Identify,
     ImportRandomKey,
     Ingest,
-    InstallationResponse,
-    InstallPromiseResponse,
-    KeyStoreKeyStatesResponse,
+    KeyForDomainTokenResponse,
+    KeysDueForDeletionResponse,
+    KmsKeyStatusesResponse,
     MakeOffer,
+    ModulePublicKeysResponse,
     Negotiate,
     PendingReplicationResponse,
     PromiseSuccessor,
+    PromiseToInstallResponse,
     Propose,
     ProposedSealingKeyResponse,
-    PublicIdentity,
     ReadAlarm,
     ReadDiskSpace,
     ReadPromised,
     ReleaseSuccessor,
+    RepairedKeyRecordResponse,
+    ReplicationMessagesResponse,
     ReportBoundKeys,
     Request,
     Response,
     RotateDue,
     ScheduledDeletionResponse,
     ScheduledRotationResponse,
-    SealingKeyDestructionResponse,
+    SealingKeysDestroyedResponse,
     SessionResponse,
     ShreddingReceiptResponse,
     SignGenesis,
     SignReceipt,
+    SupportedFormatLevelsResponse,
     TamperAlarmResponse,
     UseFormatLevel,
     WriteReplication,
-    WriteReplicationResponse,
 )
 from keystead.core.protocols.module_session.work import (
     MAX_ITEMS_PER_FRAME,
@@ -118,32 +118,32 @@ REQUESTS: list[Request] = [
 RESPONSES: list[Response] = [
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
-    PublicIdentity(bytes(32), b"mldsa", b"sealing", RootSecretStorageKind.FILE, "fingerprint"),
+    ModulePublicKeysResponse(bytes(32), b"mldsa", b"sealing", RootSecretStorageKind.FILE, "fingerprint"),
     GenesisSignatureResponse(b"signature"),
     DomainTokenResponse(b"token"),
-    InstallPromiseResponse(b"promise"),
-    AbandonConfirmationResponse(b"release"),
+    PromiseToInstallResponse(b"promise"),
+    ConsentToAbandonResponse(b"release"),
     ProposedSealingKeyResponse(b"offer"),
-    SealingKeyDestructionResponse(b"attestation"),
+    SealingKeysDestroyedResponse(b"attestation"),
     ShreddingReceiptResponse(b"body", b"signature"),
-    ExpiryStatementsResponse((b"statement", b"")),
+    KeysDueForDeletionResponse((b"statement", b"")),
     ScheduledDeletionResponse(KeyTransaction(())),
     ScheduledRotationResponse((KeyTransaction(()), None)),
     TamperAlarmResponse(ModuleId(bytes(16)), bytes(16), 3, "the metadata record does not open"),
     DiskSpace(ModuleId(bytes(16)), 10, 90, 2**40),
-    ExportedTokenKeyResponse(b"sealed"),
-    messages.ForwardedKeyChangesResponse((KeyTransaction(()),), 7),
+    KeyForDomainTokenResponse(b"sealed"),
+    messages.QueuedKeyChangesResponse((KeyTransaction(()),), 7),
     PendingReplicationResponse((True, False)),
-    WriteReplicationResponse(KeyTransaction(())),
-    WriteReplicationResponse(None, {Region("us-west-2"): b"letter"}),
+    ReplicationMessagesResponse(KeyTransaction(())),
+    ReplicationMessagesResponse(None, {Region("us-west-2"): b"letter"}),
     ApplyReplicationResponse(None, b"reply"),
-    KeyStoreKeyStatesResponse(b"order"),
-    FindDamageResponse("arn", (1, 2)),
-    FindDamageResponse(None),
-    DiscardDamageResponse(KeyTransaction(())),
-    DiscardDamageResponse(None, is_lost=True),
-    FormatLevelResponse(2, {OperatorId(bytes(16)): 1}),
-    InstallationResponse(1, bytes(32), b"statement"),
+    KmsKeyStatusesResponse(b"order"),
+    DamagedKeyPartsResponse("arn", (1, 2)),
+    DamagedKeyPartsResponse(None),
+    RepairedKeyRecordResponse(KeyTransaction(())),
+    RepairedKeyRecordResponse(None, is_lost=True),
+    SupportedFormatLevelsResponse(2, {OperatorId(bytes(16)): 1}),
+    DomainTokenInstalledResponse(1, bytes(32), b"statement"),
     SessionResponse(b"accept"),
     AttachResponse(1_700_000_000_000),
     ErrorResponse(44, "another body"),
@@ -180,13 +180,13 @@ OUTCOMES = ResponseFrame(
 @pytest.mark.parametrize("request_", REQUESTS, ids=lambda value: type(value).__name__)
 def test_calls_round_trip(request_: Request) -> None:
     """Decoding returns the encoded call."""
-    assert messages.decode_call(messages.encode_call(7, request_)) == messages.NumberedRequest(7, request_)
+    assert messages.decode_call(messages.encode_call(7, request_)) == messages.RequestEnvelope(7, request_)
 
 
 @pytest.mark.parametrize("answer", RESPONSES, ids=lambda value: type(value).__name__)
 def test_replies_round_trip(answer: Response) -> None:
     """Decoding returns the encoded reply."""
-    assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.NumberedResponse(7, answer)
+    assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.ResponseEnvelope(7, answer)
 
 
 def test_every_message_is_tested() -> None:
@@ -215,7 +215,7 @@ def test_a_response_of_the_wrong_type_is_rejected() -> None:
         GenesisSignatureResponse, GenesisSignatureResponse(b"signature")
     ) == GenesisSignatureResponse(b"signature")
     with pytest.raises(FormatError):
-        messages.expect_response(GenesisSignatureResponse, InstallPromiseResponse(b"promise"))
+        messages.expect_response(GenesisSignatureResponse, PromiseToInstallResponse(b"promise"))
 
 
 def test_other_kinds_and_versions_are_refused() -> None:

@@ -22,8 +22,8 @@ from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.coordination import (
     RotationAction,
-    RotationCommandRequest,
     RotationStatus,
+    SignedRotationCommand,
     sign_rotation_command,
 )
 from keystead.errors import DropDenied, RotationDenied, WrongDomain
@@ -54,7 +54,7 @@ class RotationScenario:
 
     async def make_signed_command(
         self, action: RotationAction, limit: int = 0, **told: object
-    ) -> RotationCommandRequest:
+    ) -> SignedRotationCommand:
         """Return a signed order for the current rotation, or for another status."""
         domain, status = self.world.domain, replace(await self.handler.read_status(), **told)
         return sign_rotation_command(status, action, domain.operators["officer"].id, domain.keys["officer"], limit)
@@ -112,8 +112,8 @@ class RotationScenario:
         record = await self.world.keys.get_record(key)
         assert record is not None
         vault = self.world.domain.hosts[0].module.vault
-        metadata = decode_metadata(vault.open_metadata(record.head))
-        sealed = vault.seal_metadata(encode_metadata(replace(metadata, generation=metadata.generation + 1)))
+        metadata = decode_metadata(vault.decrypt_metadata(record.head))
+        sealed = vault.encrypt_metadata(encode_metadata(replace(metadata, generation=metadata.generation + 1)))
         change = KeyChange(key, metadata.account, metadata.region, sha256(record.head), sealed.head, sealed.domain_key)
         await self.world.keys.apply(KeyTransaction((change,)))
 

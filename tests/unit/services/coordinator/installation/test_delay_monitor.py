@@ -9,8 +9,8 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.coordinator.installation.delay_monitor import (
-    DELAY_ENDED_EVENT,
-    DELAYED_EVENT,
+    DOMAIN_CHANGE_NO_LONGER_OVERDUE_EVENT,
+    DOMAIN_CHANGE_OVERDUE_EVENT,
     OverdueDomainChangeMonitor,
     OverdueDomainChangeNotice,
     detect_overdue_domain_change,
@@ -51,7 +51,12 @@ def test_an_installation_is_delayed_after_the_set_time() -> None:
     )
     notice = detect_overdue_domain_change(WAITING_STATUS, START_TIME_MS + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
     assert notice is not None
-    assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED_EVENT, 4, "accepted", START_TIME_MS)
+    assert (notice.event, notice.version, notice.stage, notice.begun) == (
+        DOMAIN_CHANGE_OVERDUE_EVENT,
+        4,
+        "accepted",
+        START_TIME_MS,
+    )
     assert [(one.name, one.trouble) for one in notice.waiting_for] == [("module-2", "no answer")]
     quiet = msgspec.structs.replace(WAITING_STATUS, in_flight=None, stage="", begun=None)
     assert detect_overdue_domain_change(quiet, START_TIME_MS + 10 * DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) is None
@@ -122,7 +127,7 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
         (delayed,) = notified.notices
         missing = world.hosts[1].module.identity.id.hex()
         assert (delayed.event, delayed.version, [one.id for one in delayed.waiting_for]) == (
-            DELAYED_EVENT,
+            DOMAIN_CHANGE_OVERDUE_EVENT,
             1,
             [missing],
         )
@@ -134,7 +139,10 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
         await world.start_module(1)
         assert (await asking).version == 1
         await asyncio.sleep(2)
-        assert [one.event for one in notified.notices] == [DELAYED_EVENT, DELAY_ENDED_EVENT]
+        assert [one.event for one in notified.notices] == [
+            DOMAIN_CHANGE_OVERDUE_EVENT,
+            DOMAIN_CHANGE_NO_LONGER_OVERDUE_EVENT,
+        ]
         assert notified.observed[-1] == [None, False]
         assert world.versions == [1, 1]
 

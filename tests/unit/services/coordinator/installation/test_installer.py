@@ -9,10 +9,10 @@ from keystead.core.domain.installation import DomainVersionReference
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
+    DomainTokenInstalledResponse,
     GenesisSignatureResponse,
     Greeting,
-    InstallationResponse,
-    InstallPromiseResponse,
+    PromiseToInstallResponse,
     Response,
     decode_call,
     encode_reply,
@@ -63,7 +63,7 @@ async def get_reported_problem(
 ) -> str:
     """Return the trouble that the status reports for module-2 with this greeting and answer, during an installation."""
     world.modules["module-2"].kill()
-    true = world.hosts[1].module.make_greeting()
+    true = world.hosts[1].module.build_first_handshake_message()
     impostor = SimProcess("module-2", world.loop)
     scripted = ScriptedModule(msgspec.structs.replace(true, **said), answer)
 
@@ -84,7 +84,7 @@ async def get_reported_problem(
     ("answer", "trouble"),
     [
         (GenesisSignatureResponse(b"signature"), "unexpected answer"),
-        (InstallPromiseResponse(b"no promise"), "not a keystead promise"),
+        (PromiseToInstallResponse(b"no promise"), "not a keystead promise"),
     ],
     ids=["an answer of another kind", "no promise"],
 )
@@ -105,7 +105,7 @@ def test_another_members_promise_is_refused() -> None:
         promise = world.hosts[0].module.membership.promise_to_install_domain_token(
             world.make_install_request().token, None, world.domain.clock.now()
         )
-        assert "not from a member" in await get_reported_problem(world, InstallPromiseResponse(promise))
+        assert "not from a member" in await get_reported_problem(world, PromiseToInstallResponse(promise))
 
     run_coordination_scenario(scenario)
 
@@ -114,7 +114,7 @@ def test_a_false_report_of_an_installation_does_not_count() -> None:
     """The module reports an unknown token hash."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "does not know" in await get_reported_problem(world, InstallationResponse(1, bytes(32), b""))
+        assert "does not know" in await get_reported_problem(world, DomainTokenInstalledResponse(1, bytes(32), b""))
 
     run_coordination_scenario(scenario)
 
@@ -213,7 +213,7 @@ def test_late_responses_change_nothing() -> None:
             await coordinator.record_installation(member, before)
             await coordinator.record_consent_to_abandon_token(member, b"release")
             coordinator.record_install_confirmation(member, before, b"statement")
-            coordinator.hold_domain_keys_for_new_member(before, b"", b"sealed")
+            coordinator.queue_domain_keys_for_new_member(before, b"", b"sealed")
             await coordinator.mark_new_member_as_ready(member, before)
 
         await late()

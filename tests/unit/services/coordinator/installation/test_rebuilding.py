@@ -127,7 +127,7 @@ def test_a_published_token_without_promises_is_not_installed() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         request = world.make_install_request()
-        world.documents.publish_installed_token(1, request.token, {})
+        world.documents.write_installed_domain_token(1, request.token, {})
         await world.start_coordinator()
         assert [event for event, _ in world.events] == ["documents_refused"]
         assert await world.tokens.list_accepted_domain_tokens() == []

@@ -104,7 +104,7 @@ def test_a_module_belongs_to_one_domain() -> None:
     host.pinned = other.state.domain_id
     assert _get_refusal_name(host.call(messages.SignGenesis(other.drafted))) == "WrongDomain"
     assert _get_refusal_name(host.call(messages.AdoptGenesis(other.genesis))) == "WrongDomain"
-    assert isinstance(host.call(messages.AdoptGenesis(domain.genesis)), messages.InstallationResponse)
+    assert isinstance(host.call(messages.AdoptGenesis(domain.genesis)), messages.DomainTokenInstalledResponse)
     assert _snapshot_state(host) == before
 
 
@@ -119,7 +119,9 @@ def test_unexpected_domain_keys_are_ignored() -> None:
     """By a module that has them, and in a domain without any."""
     for domain in (ModuleDomain().install_genesis(), ModuleDomain().install_domain_key()):
         before = _snapshot_state(domain.hosts[0])
-        assert isinstance(domain.hosts[0].call(messages.ImportRandomKey(b"anything")), messages.InstallationResponse)
+        assert isinstance(
+            domain.hosts[0].call(messages.ImportRandomKey(b"anything")), messages.DomainTokenInstalledResponse
+        )
         assert _snapshot_state(domain.hosts[0]) == before
 
 
@@ -235,7 +237,7 @@ def _make_unverified_promise(host: ModuleHost, token: bytes) -> bytes:
     word = promise.sign_promise_to_install_domain_token(
         current.state.domain, current.hash, successor, identity.id, identity.signing
     )
-    return promise.PROMISE_TO_INSTALL_CODEC.encode(word)
+    return promise.PROMISE_CODEC.encode(word)
 
 
 def test_a_corrupted_token_is_refused() -> None:
@@ -264,7 +266,7 @@ def test_a_power_cut_leaves_the_old_or_the_new_token() -> None:
         host.call(messages.Ingest(token, promises))
     host.start()
     assert host.module.membership.installed_domain.state.version in {0, 1}
-    assert isinstance(host.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+    assert isinstance(host.call(messages.Ingest(token, promises)), messages.DomainTokenInstalledResponse)
     assert host.module.membership.installed_domain.state.version == 1
 
 
@@ -285,7 +287,7 @@ def test_a_removed_member_has_no_domain_keys() -> None:
     promises = (request_promise(domain.hosts[0], token),)
     assert _get_refusal_name(leaving.call(messages.PromiseSuccessor(token))) == "NotAMember"
     for host in domain.hosts:
-        assert isinstance(host.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+        assert isinstance(host.call(messages.Ingest(token, promises)), messages.DomainTokenInstalledResponse)
     assert not leaving.module.membership.installed_domain.keys
     assert domain.hosts[0].module.membership.installed_domain.keys
     removal = domain.make_approved_request(RemoveOperator(domain.operators["carrier"].id))
@@ -295,7 +297,7 @@ def test_a_removed_member_has_no_domain_keys() -> None:
 def request_promise(host: ModuleHost, token: bytes) -> bytes:
     """Return the module's promise."""
     answer = host.call(messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.InstallPromiseResponse), answer
+    assert isinstance(answer, messages.PromiseToInstallResponse), answer
     return answer.promise
 
 

@@ -49,7 +49,7 @@ class UsedModule:
         work = pack_requests_into_frame(
             [(self.front_end.make_work_item(*LIST_KEYS_REQUEST), self.front_end.voucher.operator_key_token)]
         )
-        answer = peer.exchange(peer.connection.seal(encode_request_frame(work)))
+        answer = peer.exchange(peer.connection.seal_request(encode_request_frame(work)))
         if len(peer.heard) == told:
             return None
         assert isinstance(answer, ErrorResponse)

@@ -7,7 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.protocols.module_session.work import BATCH_UNFINISHED_CODE, WorkItem, WorkItemResult, resume_batch
+from keystead.core.protocols.module_session.work import (
+    PARTIAL_BATCH_STATUS_CODE,
+    WorkItem,
+    WorkItemResult,
+    resume_batch,
+)
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.services.security_module.requests.frame import BATCH_CPU_BUDGET_SECONDS
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -60,7 +65,7 @@ def test_a_long_batch_is_done_in_parts(slow_module: SlowModule) -> None:
     """Each item is done once. A part does not stop shortly before the end."""
     batch, parts = slow_module.make_batch(), []
     (outcome,) = slow_module.front_end.submit(batch)
-    while outcome.code == BATCH_UNFINISHED_CODE:
+    while outcome.code == PARTIAL_BATCH_STATUS_CODE:
         parts.append(count_results(outcome))
         (outcome,) = slow_module.front_end.submit(resume_batch(batch, sum(parts)))
     assert (outcome.code, [*parts, count_results(outcome)]) == ("", [4, 4, 4])
@@ -72,8 +77,8 @@ def test_all_batches_of_a_frame_share_the_time(slow_module: SlowModule) -> None:
         slow_module.make_batch(), slow_module.make_batch(), slow_module.make_batch(TWELVE_ITEMS[:1])
     )
     assert [(one.code, count_results(one)) for one in (first, second, single)] == [
-        (BATCH_UNFINISHED_CODE, 4),
-        (BATCH_UNFINISHED_CODE, 1),
+        (PARTIAL_BATCH_STATUS_CODE, 4),
+        (PARTIAL_BATCH_STATUS_CODE, 1),
         ("", 1),
     ]
 
@@ -93,7 +98,7 @@ def test_slow_items_at_the_end_do_not_hold_up_others(slow_module: SlowModule) ->
     slow_module.quick = 90
     items = TWELVE_ITEMS * 9
     (outcome,) = slow_module.front_end.submit(slow_module.make_batch(items))
-    assert outcome.code == BATCH_UNFINISHED_CODE
+    assert outcome.code == PARTIAL_BATCH_STATUS_CODE
     assert 85 < count_results(outcome) < 97
 
 
@@ -114,8 +119,8 @@ def test_secrets_of_a_part_arrive_whole(slow_module: SlowModule) -> None:
     )
     outcomes = slow_module.front_end.submit(item, item)
     assert [(one.code, count_results(one)) for one in outcomes] == [
-        (BATCH_UNFINISHED_CODE, 4),
-        (BATCH_UNFINISHED_CODE, 1),
+        (PARTIAL_BATCH_STATUS_CODE, 4),
+        (PARTIAL_BATCH_STATUS_CODE, 1),
     ]
 
 

@@ -53,11 +53,11 @@ class Rotation:
 
     def decrypt_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode_metadata(self.domain.hosts[0].module.vault.open_metadata(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.decrypt_metadata(self.record.head))
 
     def send_request(self, content: bytes) -> bytes | ErrorResponse:
         """Return the module's response to the coordinator."""
-        return self.carrier.exchange(self.carrier.connection.seal(content))
+        return self.carrier.exchange(self.carrier.connection.seal_request(content))
 
     def rewrap(self, *records: WrappedKeyRecord) -> tuple[KeyRewrapResult, ...]:
         """Return the outcomes."""
@@ -75,7 +75,7 @@ class Rotation:
         metadata = msgspec.structs.replace(self.decrypt_metadata(), **fields)
         current = module.membership.installed_domain
         module.domain_keys.replace_keys(current.keys, self.old, frozenset())
-        sealed = module.vault.seal_metadata(encode_metadata(metadata))
+        sealed = module.vault.encrypt_metadata(encode_metadata(metadata))
         module.domain_keys.replace_keys(current.keys, self.new, frozenset())
         self.front_end.records[self.key] = msgspec.structs.replace(self.record, head=sealed.head)
 
@@ -239,7 +239,7 @@ def test_a_record_under_an_unknown_domain_key_is_refused(rotation: Rotation) -> 
 def test_only_the_coordinator_may_rewrap(rotation: Rotation, name: str, what: Callable[[], bytes]) -> None:
     """Other operators get MayNotRewrap, and the connection closes."""
     peer = connect_with_session(rotation.domain, name)
-    answer = peer.exchange(peer.connection.seal(what()))
+    answer = peer.exchange(peer.connection.seal_request(what()))
     assert isinstance(answer, ErrorResponse)
     assert answer.number == MayNotRewrap.number
 

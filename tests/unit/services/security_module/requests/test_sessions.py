@@ -49,7 +49,7 @@ def test_an_expired_session_is_refused() -> None:
     """It cannot be attached, and its frames are not opened."""
     domain = ModuleDomain().install_domain_key()
     front_end = FrontEnd(domain)
-    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal_request(encode_request_frame(RequestFrame((), (), ())))
     domain.clock.time += SESSION_LIFETIME_MS
     assert _is_error(front_end.peer.exchange(frame), SessionExpired)
     assert not front_end.peer.open
@@ -78,7 +78,7 @@ def test_a_session_belongs_to_one_operator() -> None:
 def test_a_replayed_frame_is_refused() -> None:
     """The connection closes."""
     front_end = FrontEnd(ModuleDomain(1).install_domain_key())
-    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal_request(encode_request_frame(RequestFrame((), (), ())))
     assert isinstance(front_end.peer.exchange(frame), bytes)
     assert _is_error(front_end.peer.exchange(frame), ReplayedFrame)
     assert not front_end.peer.open
@@ -89,7 +89,7 @@ def test_a_removed_operator_is_refused_at_once() -> None:
     domain = ModuleDomain().install_domain_key()
     front_end = FrontEnd(domain, name="other-front-end")
     domain.install(domain.propose(RemoveOperator(front_end.session.operator)))
-    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal_request(encode_request_frame(RequestFrame((), (), ())))
     assert _is_error(front_end.peer.exchange(frame), UnknownOperator)
     with pytest.raises(AssertionError, match=f"number={UnknownOperator.number}"):
         domain.negotiate_session("other-front-end")
@@ -102,10 +102,10 @@ def test_a_removed_module_refuses_whole_frames() -> None:
     leaving, staying = domain.hosts[1], domain.hosts[0]
     token = domain.propose(RemoveMember(leaving.member.id, lost=True))
     promised = staying.call(messages.PromiseSuccessor(token))
-    assert isinstance(promised, messages.InstallPromiseResponse)
+    assert isinstance(promised, messages.PromiseToInstallResponse)
     for host in (leaving, staying):
-        assert isinstance(host.call(messages.Ingest(token, (promised.promise,))), messages.InstallationResponse)
-    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
+        assert isinstance(host.call(messages.Ingest(token, (promised.promise,))), messages.DomainTokenInstalledResponse)
+    frame = front_end.peer.connection.seal_request(encode_request_frame(RequestFrame((), (), ())))
     assert _is_error(front_end.peer.exchange(frame), NotAMember)
     assert not front_end.peer.open
     assert _is_error(leaving.connect_operator().attach(front_end.session, bytes(16)), NotAMember)
@@ -117,7 +117,7 @@ def test_requests_need_the_permission_to_serve(name: str) -> None:
     """An operator without it can still have a session."""
     domain = ModuleDomain(1).install_domain_key()
     front_end = FrontEnd(domain, name=name)
-    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal_request(encode_request_frame(RequestFrame((), (), ())))
     assert _is_error(front_end.peer.exchange(frame), NotPermitted)
 
 
@@ -147,7 +147,7 @@ def test_content_of_an_unknown_kind_is_refused() -> None:
     """So is an empty frame."""
     for content in (b"", b"\x09work"):
         front_end = FrontEnd(ModuleDomain(1).install_domain_key())
-        assert _is_error(front_end.peer.exchange(front_end.peer.connection.seal(content)), FormatError)
+        assert _is_error(front_end.peer.exchange(front_end.peer.connection.seal_request(content)), FormatError)
         assert not front_end.peer.open
 
 

@@ -13,11 +13,11 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.root_escrow import (
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    EscrowReadyResponse,
     FetchSecretsRequest,
     FetchSecretsResponse,
+    ReadyToStoreSecretsResponse,
     StoreSecretsRequest,
-    build_sealing_info,
+    build_hpke_info_for_root_secrets,
 )
 from keystead.errors import FormatError, NoKeeper, NotKept, NotShredded, OperatorError
 from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
@@ -132,7 +132,7 @@ def test_a_full_disk_changes_nothing(kind: type[ModuleDomain]) -> None:
         host.disk.writes_until_full = room
         answer = host.call(messages.Ingest(token, promises))
         host.disk.writes_until_full = None
-        if isinstance(answer, messages.InstallationResponse):
+        if isinstance(answer, messages.DomainTokenInstalledResponse):
             break
         assert isinstance(answer, messages.ErrorResponse)
         assert answer.number == NotKept.number
@@ -165,11 +165,11 @@ def test_root_secrets_are_not_renewed_without_an_escrow(domain: MemorySlotDomain
 def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomain) -> None:
     """Or when its process has ended."""
     slot = domain.get_host(0).slot
-    assert slot.is_erasure_complete
-    slot.record_revision_held_by_peer("module-2")
-    assert not slot.is_erasure_complete
+    assert slot.are_old_secrets_erased
+    slot.set_revision_of_peer_copy("module-2")
+    assert not slot.are_old_secrets_erased
     slot.remove_peer_module("module-2")
-    assert slot.is_erasure_complete
+    assert slot.are_old_secrets_erased
 
 
 def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
@@ -181,13 +181,13 @@ def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
     domain.hosts.remove(leaving)
     promises = domain.collect_install_promises(token)
     domain.install(token)
-    assert isinstance(leaving.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+    assert isinstance(leaving.call(messages.Ingest(token, promises)), messages.DomainTokenInstalledResponse)
     leaving.deposits["module-1"].on_channel_close()  # as when that process stands still
     answer = leaving.call(messages.AttestDestruction())
     assert isinstance(answer, messages.ErrorResponse)
     assert answer.number == NotShredded.number
     leaving.deposit("module-1")
-    assert isinstance(leaving.call(messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
+    assert isinstance(leaving.call(messages.AttestDestruction()), messages.SealingKeysDestroyedResponse)
 
 
 def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) -> None:
@@ -197,7 +197,7 @@ def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) ->
     deposit.close()
     host.slot.remove_peer_module("module-2")
     deposit.on_channel_close()
-    assert host.slot.is_erasure_complete
+    assert host.slot.are_old_secrets_erased
 
 
 def test_unrequested_secrets_close_the_connection(domain: MemorySlotDomain) -> None:
@@ -261,7 +261,7 @@ class RecordingChannel:
 def make_store_request(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
     """Return the request to store secrets, sealed to a key."""
     return REQUEST_CODEC.encode(
-        StoreSecretsRequest(slot, encrypt_to_public_key(to, build_sealing_info(sealed_for), bytes(40)))
+        StoreSecretsRequest(slot, encrypt_to_public_key(to, build_hpke_info_for_root_secrets(sealed_for), bytes(40)))
     )
 
 
@@ -271,7 +271,7 @@ def test_an_escrow_uses_each_key_once() -> None:
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
     (ready,) = heard.answers
-    assert isinstance(ready, EscrowReadyResponse)
+    assert isinstance(ready, ReadyToStoreSecretsResponse)
     message = make_store_request(ready.key)
     connection.on_channel_message(message)
     kept = keeper.fetch(SLOT)
@@ -288,7 +288,7 @@ def test_an_invalid_request_closes_the_connection(wrong: str) -> None:
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
     (ready,) = heard.answers
-    assert isinstance(ready, EscrowReadyResponse)
+    assert isinstance(ready, ReadyToStoreSecretsResponse)
     message = {"another slot": make_store_request(ready.key, b"\x01" * 16), "no request": b"\x00", "nothing": b""}[
         wrong
     ]
@@ -310,13 +310,13 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
     assert isinstance(something, FetchSecretsResponse)
     kept = keeper.fetch(SLOT)
     assert kept is not None
-    assert key.open(build_sealing_info(SLOT), something.sealed).equals(kept)
+    assert key.open(build_hpke_info_for_root_secrets(SLOT), something.sealed).equals(kept)
 
 
 def test_a_slot_restores_only_the_secret_of_its_file() -> None:
     """The next secret is generated again at each start."""
     before = RootSecretsInMemory(SLOT, 0, lambda _: True, RANDOMNESS)
-    before.record_revision_held_by_peer("keeper", before.revision)
+    before.set_revision_of_peer_copy("keeper", before.revision)
     present = before.create_new_root_secret(0)
     slot = RootSecretsInMemory(SLOT, 1, present.equals, RANDOMNESS)
     for _ in range(2):  # from one keeper, and from another, which changes nothing any more
@@ -325,6 +325,6 @@ def test_a_slot_restores_only_the_secret_of_its_file() -> None:
         assert slot.revision == 1
     assert slot.is_ready  # though nobody has the next one yet
     assert slot.load_secrets()[1].equals(present)
-    slot.record_revision_held_by_peer("keeper", slot.revision)
-    before.record_revision_held_by_peer("keeper", before.revision)
+    slot.set_revision_of_peer_copy("keeper", slot.revision)
+    before.set_revision_of_peer_copy("keeper", before.revision)
     assert not slot.create_new_root_secret(1).equals(before.create_new_root_secret(1))

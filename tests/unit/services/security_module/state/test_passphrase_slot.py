@@ -4,8 +4,8 @@ import pytest
 
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import RootSecretsUnderPassphrase
+from keystead.services.security_module.state.module_file import EncryptedStateFile
+from keystead.services.security_module.state.root_slot import PassphraseProtectedRootSecrets
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 pytestmark = pytest.mark.slow
@@ -14,16 +14,16 @@ CONTENT = b"who the module is"
 CORRECT_PASSPHRASE = "the right one"
 
 
-def make_slot(disk: MemoryDisk, passphrase: str) -> RootSecretsUnderPassphrase:
+def make_slot(disk: MemoryDisk, passphrase: str) -> PassphraseProtectedRootSecrets:
     """Return the slot for a passphrase."""
-    return RootSecretsUnderPassphrase(
+    return PassphraseProtectedRootSecrets(
         disk, SeededRandomness(1, "slot"), Secret.from_buffer(bytearray(passphrase.encode()))
     )
 
 
-def make_module_file(disk: MemoryDisk, passphrase: str = CORRECT_PASSPHRASE) -> ModuleFile:
+def make_module_file(disk: MemoryDisk, passphrase: str = CORRECT_PASSPHRASE) -> EncryptedStateFile:
     """Return the module's file as at a start."""
-    return ModuleFile(make_slot(disk, passphrase), disk, SeededRandomness(2, "file"))
+    return EncryptedStateFile(make_slot(disk, passphrase), disk, SeededRandomness(2, "file"))
 
 
 def test_a_slot_opens_with_its_passphrase_only() -> None:

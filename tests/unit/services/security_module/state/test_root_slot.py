@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.failpoints import DurableWriteKind, Failpoint, FailpointPosition, set_failpoint_hook
 from keystead.host.system import HostDisk
-from keystead.services.security_module.state.module_file import ModuleFile
+from keystead.services.security_module.state.module_file import EncryptedStateFile
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -35,7 +35,7 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
 ) -> None:
     """Also between overwriting and removing the old file."""
     disk, randomness = HostDisk(tmp_path), SeededRandomness(1, "module")
-    file = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness)
+    file = EncryptedStateFile(RootSecretsInFiles(disk, randomness), disk, randomness)
     for _ in range(renewals):
         file.save(CONTENT)
         file.save_under_new_root_secret(CONTENT)
@@ -46,7 +46,7 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
     finally:
         set_failpoint_hook(None)
     for _ in range(2):
-        opened = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness).read()
+        opened = EncryptedStateFile(RootSecretsInFiles(disk, randomness), disk, randomness).read()
         assert opened is not None
         assert bytes(opened.view) == CONTENT
         assert len(list(tmp_path.glob("root-slot-*"))) == 1

@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.errors import OperatorError
-from keystead.services.security_module.state.module_file import ModuleFile
+from keystead.services.security_module.state.module_file import EncryptedStateFile
 from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -106,7 +106,7 @@ def test_a_file_of_another_version_stops_the_module() -> None:
     disk = _make_disk()
     randomness = SeededRandomness(1, "module")
     open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
-    file = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness)
+    file = EncryptedStateFile(RootSecretsInFiles(disk, randomness), disk, randomness)
     content = file.read()
     assert content is not None
     file.save(bytes(content.view) + b"no position")
