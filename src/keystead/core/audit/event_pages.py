@@ -199,8 +199,9 @@ def _require_unbroken_hash_chain(
 def select_one_result_per_module(results: Iterable[R]) -> list[R]:
     """Return one audit query result for each module, preferring a result that the module has recently signed.
 
-    Several hosts may report on the same module. A host therefore cannot replace a signed result with invented events.
-    An unreachable module has no recently signed result, and so lacks this protection.
+    Several hosts may report on the same module. The signature covers the module's real events, so a host cannot replace
+    a signed result with invented ones. An unreachable module has no recently signed result, and so lacks this
+    protection.
     """
     trails: dict[ModuleId, R] = {}
     for candidate in results:

@@ -18,7 +18,7 @@ def encode_legacy_store(stored: IdentityStore) -> bytes:
     """Encode the identity store in the format of Keystead 0.1 and 0.2.
 
     That format has no creation times. They do not affect permissions, so they are omitted. Raises NeedsHigherLevel if
-    anything else would be lost.
+    the store uses any other feature that those releases would ignore.
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(

@@ -25,7 +25,7 @@ MIN_FORMAT_LEVEL_FOR_SEALING_KEYS: Final = 3
 """The lowest format level at which the identity store may contain encryption keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
 _MIN_OLD_KEY_RETENTION_MS: Final = 600_000
-"""How long a replaced bucket record key is kept. After this time, all hosts are assumed to use the new key."""
+"""Minimum time for which a replaced bucket record key is kept. After it, all hosts are assumed to use the new key."""
 
 
 class SealingKeyPurpose(StrEnum):
@@ -130,7 +130,8 @@ def replace_sealing_keys(
 ) -> IdentityStore:
     """Return the identity store with new versions of the encryption keys that ``purposes`` selects.
 
-    Existing STS sessions stay valid until they expire, unless ``revoke_sessions`` is set.
+    Replacing the session key invalidates root sessions and MFA sessions. Other STS sessions stay valid until they
+    expire, unless ``revoke_sessions`` is set.
     """
     chosen = frozenset(purposes)
     sessions, buckets, key_stores = stored.session_keys, stored.bucket_keys, stored.key_store_keys

@@ -110,7 +110,7 @@ def write_metadata(
     ``replaced`` is the key's current record, or None for a new key.
 
     If the new metadata needs a newer data format than the current record does, the deployment must already allow that
-    format. Otherwise this raises the errors of ``Vault.require_data_format_enabled``.
+    format. Otherwise this raises the errors of ``Vault.require_format_level``.
     """
     metadata = convert_to_oldest_format(metadata)
     level = get_required_format_level(metadata)

@@ -104,7 +104,7 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
 
     - the key is not marked for shredding;
     - its primary key in another region may still replicate the material here; or
-    - a domain key that can decrypt the material still exists.
+    - a domain key that may have encrypted the material has not been dropped from the domain.
     """
     metadata = key.metadata
     progress = compute_shredding_progress(metadata, key.get_domain_keys_by_version(), state)

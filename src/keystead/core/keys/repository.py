@@ -105,7 +105,7 @@ class WriteFenceForDomainKeys(Protocol):
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
         """Allow the database to store records that are encrypted under this domain key. The setting is durable.
 
-        Only the first call for a domain key has an effect, so this cannot undo ``block_writes``.
+        Does nothing if the database already knows the domain key, so this cannot undo ``block_writes``.
         """
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:

@@ -80,7 +80,7 @@ def compute_shredding_progress(
     all of these hold:
 
     - No other region can still replicate the material to this one.
-    - Every domain key that may ever have encrypted a copy of the material has been destroyed.
+    - Every domain key that may ever have encrypted a copy of the material has been dropped from the domain.
     - Every security module has replaced or destroyed the private keys with which it could decrypt those domain keys.
 
     Raises RecordError if the key's record refers to a domain key that this domain never had.
@@ -133,8 +133,8 @@ def find_domain_keys_protecting_material(
 def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownDomainKey, ...]:
     """Return the domain keys from ``first`` through the newest key in ``last``, in order of creation.
 
-    Key material is always re-encrypted under the newest domain key, so a copy may exist under any key in this range.
-    Raises RecordError if the domain's history has no such range of keys.
+    Each of them was the newest domain key for a while, and key material is always re-encrypted under the newest one. So
+    a copy may exist under any key in this range. Raises RecordError if the domain's history has no such range of keys.
     """
     begun, ended = (
         _get_existing_or_dropped_domain_key(state, first).added_version,
@@ -165,7 +165,7 @@ def find_recipients_of_domain_keys(
 
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
-    """Whether these domain keys are destroyed, and so is every private key that could decrypt them."""
+    """Whether these domain keys are dropped, and every private key that could decrypt them is replaced or destroyed."""
     dropped = all(isinstance(domain_key, DroppedDomainKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
 

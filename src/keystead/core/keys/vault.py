@@ -155,8 +155,8 @@ class Vault(Protocol):
         This is faster than deriving a key for each ciphertext, but anyone who sees the ciphertexts can tell that they
         were made together.
 
-        The reuse stops early if the request generates secrets, such as data keys. This guards against cloning of the
-        process, as in a VM snapshot: the two clones would encrypt different secrets with the same AES key and nonces.
+        The reuse stops early if the request generates secrets, such as data keys. Otherwise, if the process were cloned
+        (as in a VM snapshot), the two clones would encrypt different secrets with the same AES key and nonces.
         """
 
     def decrypt(self, key: VerifiedKeyRecord, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:

@@ -140,8 +140,9 @@ def list_conditions_inherited_from_upload(
     """Yield the sets of condition keys that a request may inherit from its multipart upload.
 
     A policy may require encryption or ACL headers, but only CreateMultipartUpload carries them, and they are not
-    stored. So each set is a combination of headers that could have been sent then: no encryption header, ``AES256``, or
-    ``aws:kms`` with the upload's KMS key. The request is allowed if the policy allows any one of the sets.
+    stored. So each set is a combination of headers that could have been sent and authorized then. The encryption header
+    is absent, ``AES256``, or ``aws:kms`` with the upload's KMS key. The ACL header is absent, or one of
+    ``OWNER_ONLY_ACLS``. The request is allowed if the policy allows any one of the sets.
     """
     if request.operation.name not in _UPLOAD_PART_OPERATIONS or access.in_source:
         return

@@ -11,8 +11,8 @@ _COPY_RANGE_PATTERN: Final = re.compile(r"bytes=(\d{1,20})-(\d{1,20})", re.ASCII
 def parse_copy_range(text: str, size: int) -> tuple[int, int]:
     """Return the byte range to copy from an object of this size, with an exclusive end.
 
-    Raises ServiceError InvalidArgument if the range extends past the object's end. Otherwise the client would not
-    notice that fewer bytes were copied than it requested.
+    Raises ServiceError InvalidArgument if the range is malformed or extends past the object's end. If such a range were
+    shortened instead, the client would not notice that fewer bytes were copied than it requested.
     """
     match = _COPY_RANGE_PATTERN.fullmatch(text.strip())
     if match is None or int(match[1]) > int(match[2]):

@@ -98,8 +98,8 @@ def get_key_conditions(key: VerifiedKeyRecord | None) -> ConditionKeys:
 def get_module_and_operator_conditions(domain: DomainState) -> ConditionKeys:
     """Return the values of the condition keys ``keystead:ModuleAttributes`` and ``keystead:OperatorAttributes``.
 
-    They list the labels, such as ``place=frankfurt``, that all security modules and all operators of the domain must
-    have. Policies treat an empty list like a missing condition key.
+    They list the attributes, such as ``place=frankfurt``, that the domain requires of its security modules and of its
+    operators, respectively. Policies treat an empty list like a missing condition key.
     """
     placement = domain.placement
     return {

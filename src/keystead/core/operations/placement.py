@@ -10,7 +10,8 @@ def describe_where_keys_are_kept(
 ) -> OperationResult:
     """Report where this region's keys are kept, and who operates the service (DescribePlacement).
 
-    The response lists the labels, such as ``place=frankfurt``, that all security modules and all operators must have.
+    The response lists the attributes, such as ``place=frankfurt``, that the domain requires of its security modules,
+    and those that it requires of its operators.
     """
     domain = context.domain
     return OperationResult(

@@ -69,7 +69,7 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 def match_grantee(grant: Grant, caller: Principal) -> PrincipalMatch:
-    """Return whether the grantee is the caller itself, the caller's role, the caller's account, or none of these."""
+    """Return how the grantee matches the caller: as the caller itself, as its role, as its account, or not at all."""
     return parse_grant_principal(grant.grantee).match_caller(caller)
 
 

@@ -136,8 +136,8 @@ def handle_missing_or_multiple_values(
     would then grant access, so the decorator makes that condition false.
 
     An input has several values if tag keys or encryption context keys differ only in case, or if a variable refers to a
-    multivalued condition key. An Allow statement must then match every value, and a Deny statement only one. So a
-    caller cannot gain access by adding a tag that differs only in case.
+    multivalued condition key. An Allow statement must then match every value, and a Deny statement at least
+    one. So a caller cannot gain access by adding a tag that differs only in case.
     """
     needed = used_variables if negated and allow else ()
     variables = dict.fromkeys(variable.key for variable in used_variables)

@@ -85,7 +85,7 @@ class BackingKeyMapping(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class KmsKeyStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The state of a KMS key whose material is in a custom key store."""
+    """The state of a KMS key that is backed by a key in a custom key store."""
 
     binding: BackingKeyMapping
     fate: BoundKeyState

@@ -181,7 +181,7 @@ def apply_replication_message(
     """Return the change that a verified replication message makes to this key, or None.
 
     ``material`` maps version numbers to the key material from the message. Raises RecordError if the message is for a
-    different key, or if its key versions differ from this key's.
+    different key, or if it contradicts this key's signers or existing key versions.
     """
     related = key.metadata.multi_region
     # Stops a front end from applying a genuine message to a different key, or to one with different signers.

@@ -132,8 +132,8 @@ def update_primary_region(
     Until the new primary's region learns of this change, neither key is the primary.
 
     If the local key was restored from a backup, the new primary may have newer state, which the local key then
-    receives. Both keys may even be primaries already. The local key still becomes a replica, unless it has key versions
-    that the new primary lacks.
+    receives. If the backup predates the other key's promotion, both keys are primaries. The local key still becomes a
+    replica, unless it has key versions that the new primary lacks.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.primary_region)

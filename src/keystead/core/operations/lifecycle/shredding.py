@@ -32,7 +32,7 @@ def shred_key(
 ) -> OperationResult:
     """Permanently destroy (shred) a key, whatever its state. Unlike ScheduleKeyDeletion, this has no waiting period.
 
-    Shredding cannot be undone. It is complete once the domain keys that encrypted the key have been destroyed. A
+    Shredding cannot be undone. It cannot complete until the domain keys that encrypted the key have been destroyed. A
     repeated request therefore leaves the record unchanged: rewriting it under the current domain key would add that key
     to those that must be destroyed.
     """

@@ -14,7 +14,7 @@ def derive_shared_secret(
 ) -> OperationResult:
     """Derive a shared secret from the KMS key and a peer's public key.
 
-    Raises ValidationException if the peer's public key is invalid.
+    Raises ValidationException, with no message, if the peer's public key is invalid.
     """
     (key,) = keys
     metadata = key.metadata

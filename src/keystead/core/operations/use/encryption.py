@@ -113,7 +113,7 @@ def identify_decryption_key(source: DecryptionParameters, account: AccountId, re
 
 
 def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCiphertextBlob:
-    """Decode a ciphertext blob; raises InvalidCiphertextException if the blob is malformed."""
+    """Decode a ciphertext blob; raises InvalidCiphertextException, with no message, if the blob is malformed."""
     try:
         return decode_any_blob(ciphertext)
     except FormatError as error:
@@ -181,8 +181,8 @@ def _decrypt_customer_or_service_data(
     """Decrypt like ``decrypt_ciphertext``, but also accept data that the storage service encrypted for the customer.
 
     This lets customers decrypt the data keys of their objects without the storage service. Only that service can create
-    such ciphertexts. ReEncrypt does not accept them from customers, because a caller could use it to bind a data key to
-    a different object.
+    such ciphertexts, and only Decrypt accepts them from customers. If ReEncrypt did too, a caller could use it to bind
+    a data key to a different object.
     """
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")

@@ -31,7 +31,7 @@ def generate_mac(
 def verify_mac(
     context: OperationContext, request: shapes.VerifyMacRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Verify a MAC; raises KMSInvalidMacException if the MAC is incorrect."""
+    """Verify a MAC; raises KMSInvalidMacException, with no message, if the MAC is incorrect."""
     try:
         # A constant-time comparison, so that a caller cannot guess a MAC byte by byte from response times.
         require_equal(_compute_mac(context, request, keys, "VerifyMac"), request.mac)
@@ -68,7 +68,7 @@ def sign(
 def verify(
     _context: OperationContext, request: shapes.VerifyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Verify a signature; raises KMSInvalidSignatureException if the signature is invalid."""
+    """Verify a signature; raises KMSInvalidSignatureException, with no message, if the signature is invalid."""
     (key,) = keys
     algorithm = request.signing_algorithm
     message_type = _validate_message_type(request, key, "Verify")

@@ -113,7 +113,10 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
 
 
 def _parse_signed_header_values(signature: ClientSignature) -> dict[str, bytes]:
-    """Return the values of the signed headers, by name; raises FormatError if any are missing or malformed."""
+    """Return the values of the signed headers, by name.
+
+    Raises FormatError if a required header is missing, or unless the headers can be parsed in exactly one way.
+    """
     try:
         names = parse_signed_headers(signature.names)
     except ServiceError:
