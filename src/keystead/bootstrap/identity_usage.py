@@ -18,7 +18,7 @@ from keystead.services.authentication.last_use_store import DIRECTORY_NAME, Last
 def build_last_use_store(
     configuration: AuthenticationConfiguration, tracker: LastUseTracker, credentials: CredentialStore, log: ServiceLog
 ) -> LastUsedTimeSynchronizer:
-    """Return the store that saves the last-used times of access keys and roles."""
+    """Return the component that saves the last-used times of access keys and roles."""
     domain_disk = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
     return LastUsedTimeSynchronizer(
         tracker,

@@ -193,7 +193,7 @@ def accept_new_host(
     fingerprint: FingerprintOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Let this host connect to the services of a new host that a quorum has approved."""
+    """Let this host connect to the services of a new host, as soon as a quorum has approved that host."""
     from keystead.admin.provision.join_hosts import accept_join_request
 
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))

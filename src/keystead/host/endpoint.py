@@ -168,7 +168,9 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     except msgspec.DecodeError as error:
         raise OperatorError(
             f"{path} is damaged: {error}",
-            "restart Keystead, which rewrites this file" if kind is Endpoint else "restore the file from a backup",
+            "restart 'keystead up', which rewrites this file; on a production host, correct the file by hand"
+            if kind is Endpoint
+            else "restore the file from a backup",
         ) from None
     except (FileNotFoundError, NotADirectoryError):
         raise NotFoundError(

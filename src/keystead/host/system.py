@@ -215,8 +215,8 @@ class HostLog:
     def append(self, content: bytes) -> None:
         """Append to the current file, durably.
 
-        If the disk is full or fails, raises the audit write error ``NotWrittenDown``. The end of the file is then
-        undefined, so the next call must be ``start_file``.
+        Raises NotWrittenDown if the disk is full or fails. The end of the file is then undefined, so the next call must
+        be ``start_file``.
         """
         end = self._end + len(content)
         try:  # not ``_translate_disk_errors``: this runs for every frame, and a generator is slow

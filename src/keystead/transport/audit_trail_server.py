@@ -33,7 +33,7 @@ class ArchivableTrail(Protocol):
     def rotate_file_if_started_before(self, moment: int) -> None:
         """Close the current audit file for writing if its first record is older than ``moment``.
 
-        If writing to the disk fails, this raises the exception ``NotWrittenDown``.
+        Raises NotWrittenDown if writing to the disk fails.
         """
 
     def is_file_needed_for_restart(self, part: int) -> bool:

@@ -62,7 +62,8 @@ def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, l
     if could_removal_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
             "some customer keys may exist only in the HSMs being removed, and would be lost with all data under them",
-            "rotate the domain key first if those HSMs' modules still work; otherwise add --lose-keys",
+            "if those HSMs' modules still work, keep them until you have rotated the domain key; "
+            "otherwise add --lose-keys",
         )
 
 

@@ -119,7 +119,7 @@ def require_remaining_members_reachable(
     names = ", ".join(sorted(member.name for member in domain.state.members if member.id in missing))
     raise UnreachableError(
         f"this change cannot be installed, because these modules are unreachable: {names}",
-        f"start the missing modules; if they are gone for good, remove them as well by running: {instead}",
+        f"start the missing modules; if they are permanently lost too, create this request instead: {instead}",
     )
 
 

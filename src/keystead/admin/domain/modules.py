@@ -72,8 +72,9 @@ def add_module(
         supervised.prepare_hsm_service(name, data_directory.RegionDirectory("", Path()))
     elif root_slot not in (None, detect_root_secret_storage(Path(name))):
         raise errors.ForbiddenError(
-            f"{name} was already started with a different --root-slot setting",
-            f"omit --root-slot, or remove the module first: {format_command('module', 'remove', name, data=data)}",
+            f"{name} was already started with its root secret stored in another way",
+            "omit --root-slot and --device, or remove the module first: "
+            f"{format_command('module', 'remove', name, data=data)}",
         )
     actual_fingerprint = asyncio.run(_wait_for_fingerprint(name))
     print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")

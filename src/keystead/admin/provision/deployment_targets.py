@@ -95,7 +95,7 @@ class DeploymentTarget(ABC):
     def write_deployment_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
-        """Move the files of a temporary data directory to their final locations, and write the configuration."""
+        """Move the files of the staging directory to their final locations, and write the configuration."""
 
 
 class _SingleHostTarget(DeploymentTarget):
@@ -104,7 +104,7 @@ class _SingleHostTarget(DeploymentTarget):
     def write_deployment_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
-        """Move the files of a temporary data directory to their final locations, and write the configuration."""
+        """Move the files of the staging directory to their final locations, and write the configuration."""
         modules, state = tuple(settings.modules), options.state_directory
         operators = {
             service: options.name if service == service_names.HOST_LINK_SERVICE else service

@@ -37,9 +37,9 @@ from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 
 _STAGING_DIRECTORY_NAME_AFTER_INSTALL: Final = "incoming.finished"
-"""The temporary data directory ``incoming`` is renamed to this once all its files are installed."""
+"""The staging directory ``incoming`` is renamed to this once all its files are installed."""
 _DESTINATION_DATABASE_URL_FILE: Final = "database"
-"""File in the temporary data directory that records the database to which the repository is being moved."""
+"""File in the staging directory that records the database to which the repository is being moved."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long to wait for keys to become usable after a start."""
 _HOST_OR_OPERATOR_NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
@@ -84,7 +84,7 @@ def find_complete_installation(incoming: DataDirectory, options: HostOptions) ->
 
 
 def prepare_staging_directory(incoming: DataDirectory, options: HostOptions) -> None:
-    """Create the empty temporary data directory in which a host's files are generated before they are installed.
+    """Create the empty staging directory in which a host's files are generated before they are installed.
 
     Raises ForbiddenError if another installation's files exist.
     """
@@ -174,7 +174,7 @@ def build_first_start_plan(
 
 
 def remove_staging_directory(incoming: DataDirectory) -> None:
-    """Remove the temporary data directory after all its files have been installed."""
+    """Remove the staging directory after all its files have been installed."""
     finished = incoming.path.with_name(_STAGING_DIRECTORY_NAME_AFTER_INSTALL)
     incoming.path.rename(finished)
     _delete_used_staging_directory(finished)

@@ -91,8 +91,8 @@ def format_unit_name(service: str) -> str:
 def list_host_units(modules: Iterable[str], *, devices: bool) -> list[str]:
     """Return the systemd units to start on a host.
 
-    ``keystead.target`` covers the first two security modules. Each further module adds its own unit and, if ``devices``
-    is true, the unit of its HSM service.
+    The first is ``keystead.target``, which includes the first two security modules. Each further module adds its own
+    unit and, if ``devices`` is true, the unit of its HSM service.
     """
     further = [format_unit_name(name) for name in modules if name not in service_names.DEFAULT_MODULE_NAMES]
     return [TARGET_UNIT, *further, *([unit.replace("module", "device") for unit in further] if devices else [])]

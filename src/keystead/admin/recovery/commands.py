@@ -122,9 +122,9 @@ def _to_secret(text: str) -> secret.Secret:
 
 
 def select_recovery_member(state: DomainState, name: str | None, former: AbstractSet[ModuleId] = frozenset()) -> Member:
-    """Find the offline recovery module (the recovery member), and return a copy of its entry marked as active.
+    """Find the recovery member, and return a copy of its entry marked as active.
 
-    ``name`` may be None if there is only one. Partway through a recovery, this module may already be the domain's only
+    ``name`` may be None if there is only one. Partway through a recovery, this member may already be the domain's only
     active member. To recognize it in that case, pass the IDs of earlier recovery members as ``former``. Raises
     OperatorError.
     """
@@ -217,7 +217,7 @@ def write_proposed_sealing_key(
 def write_destruction_confirmation(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
-    """Destroy the offline recovery module's old sealing keys, and write a signed confirmation to ``output``.
+    """Destroy the recovery member's old sealing keys, and write a signed confirmation to ``output``.
 
     Sealing keys are the private keys with which a module decrypts domain keys.
     """
@@ -254,7 +254,7 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
 
 
 def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, as_json: bool) -> int:
-    """Apply an approved recovery request, using the offline recovery module.
+    """Apply an approved recovery request, using the recovery member.
 
     A recovery can take several requests. The last request adds the new modules to the domain.
     """
@@ -287,7 +287,7 @@ def _harden_process() -> None:
 
 @contextmanager
 def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) -> Iterator[RecoveryMember]:
-    """Load the offline recovery module from its files, and yield it. A Refusal is re-raised as OperatorError."""
+    """Load the recovery member from its files, and yield it. A Refusal is re-raised as OperatorError."""
     _harden_process()
     with load_offline_module(
         medium.directory, domain, select_passphrase(medium.directory, read_passphrases(medium.passphrase_file))

@@ -51,7 +51,7 @@ class RecoveryMember:
     def confirm_sealing_keys_are_destroyed(self) -> SealingKeysDestroyedResponse:
         """Return a signed statement that this member's old sealing keys, which decrypted domain keys, are destroyed.
 
-        Raises Refusal for an active member, which destroys each old key itself when it installs a domain token.
+        Raises Refusal for an active member, which destroys an old key itself when it switches to a new one.
         """
         return SealingKeysDestroyedResponse(self._membership.attest_that_old_keys_are_destroyed())
 
@@ -109,9 +109,9 @@ class RecoveryMember:
 
 @contextmanager
 def create_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Create an offline recovery module in an empty directory, and yield it; raises OperatorError.
+    """Create a recovery member in the empty directory ``medium``, and yield it; raises OperatorError.
 
-    ``medium`` is the directory. If it already contains a recovery module, that module is loaded instead.
+    If the directory already contains a recovery member, that member is loaded instead.
     """
     if (
         medium.exists()

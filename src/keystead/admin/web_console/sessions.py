@@ -63,7 +63,8 @@ class SessionStore:
         if session is None or session.expires_at <= self._clock.now():
             raise ServiceError(
                 NO_SESSION_ERROR_CODE,
-                "You are not signed in. Open the newest link that 'keystead console' printed in your terminal.",
+                "This tab is not signed in, or its session has ended. "
+                "Open the newest link that 'keystead console' printed in your terminal.",
             )
 
     def _issue_login_link(self) -> bytes:

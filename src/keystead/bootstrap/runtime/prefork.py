@@ -107,7 +107,8 @@ class _WorkerSupervisor:
     def _schedule_restart(self, number: int, uptime: float, status: int) -> None:
         """Schedule a worker's restart.
 
-        If the worker failed on its first start, stop all workers instead and exit with ``STARTUP_FAILURE_EXIT_STATUS``.
+        If the worker's first run ended early with ``STARTUP_FAILURE_EXIT_STATUS``, stop all workers instead, and exit
+        with that status.
         """
         from keystead.bootstrap.supervisor.children import STABLE_UPTIME_SECONDS  # noqa: PLC0415 - as above
 

@@ -23,7 +23,7 @@ HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
 """Lists the other hosts of the domain (see ``other_hosts``)."""
 STATE_DIRECTORY: Final = Path("/var/lib/keystead")
 INSTALL_STAGING_DIRECTORY: Final = "incoming"
-"""Name of the temporary data directory, inside the state directory, from which ``keystead init`` installs files."""
+"""Name of the staging directory, inside the state directory, from which ``keystead init`` installs files."""
 RUNTIME_DIRECTORY: Final = Path("/run/keystead")
 DOMAIN_DIRECTORY: Final = STATE_DIRECTORY / "domain"
 KEY_REPOSITORY_DIRECTORY: Final = STATE_DIRECTORY / "repository"

@@ -180,10 +180,8 @@ def _configure_service(
                 plan, all_regions, _PATHS_USED_BY_UP_COMMAND, plan.listener
             )
         case service_names.KEY_STORE_SERVICE if plan.key_stores is not None:
-            authentication = (
-                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION_SERVICE, own_region.location.directory)}."
-                "sock"
-            )
+            socket_stem = relpath(RUN_DIRECTORY / service_names.AUTHENTICATION_SERVICE, own_region.location.directory)
+            authentication = f"unix:{socket_stem}.sock"
             configuration = service_table.configure_key_stores(
                 plan, plan.key_stores, region, database, _PATHS_USED_BY_UP_COMMAND, authentication
             )

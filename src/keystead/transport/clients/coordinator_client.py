@@ -23,8 +23,8 @@ async def install_domain_token(
 ) -> coordination.InstalledDomainVersion:
     """Have the coordinator install a domain token, and return when every member module has it or a later one.
 
-    Cancelling this call does not stop the installation. ``timeout_seconds`` applies separately to connecting and to
-    waiting for the token to be accepted. If it is None, the caller must set its own timeout.
+    Cancelling this call does not stop the installation. ``timeout_seconds`` applies separately to waiting for the
+    coordinator to start and to waiting for it to accept the token. If it is None, the caller must set its own timeout.
 
     Raises Refusal if the coordinator rejects the token. After PeerUnavailable, the call can be retried.
     """

@@ -74,7 +74,7 @@ def encode_frame(batch: Sequence[PendingWorkItem], max_bytes: int) -> tuple[byte
 def decode_batch_outcomes(batch: Sequence[PendingWorkItem], content: Buffer) -> ResponseFrame:
     """Decode a security module's results for a batch of requests.
 
-    Raises FormatError unless there is one result per request, in order, with the hash of that request.
+    Raises FormatError unless there is one result per request, in order, with the hash of that request's body.
     """
     decoded = decode_response_frame(content)
     if len(decoded.outcomes) != len(batch):

@@ -158,7 +158,8 @@ async def _check_concurrent_conditional_puts(bucket: ScratchBucket) -> None:
 async def _try_put(bucket: ScratchBucket, path: str, content: bytes, condition: Mapping[str, str]) -> bool:
     """Return whether a write was acknowledged.
 
-    A server error counts as a rejected write, not as a failed check. Ceph rejects some concurrent writes in this way.
+    A server error counts as an unacknowledged write, not as a failed check. Ceph fails some concurrent writes in this
+    way, which is safe.
     """
     try:
         return await bucket.store.put(path, content, condition)
