@@ -33,7 +33,7 @@ def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[b
 
 
 def require_subject(pem: bytes, organization: str, user: str) -> None:
-    """Raise FormatError unless ``pem`` is exactly one non-CA certificate whose subject is this user.
+    """Raise FormatError unless ``pem`` is exactly one non-CA certificate for this organization and user.
 
     This stops a host from adding a second certificate or a CA, with which it could log in under another name.
     """

@@ -28,7 +28,7 @@ def compute_approval_progress(
 ) -> ApprovalProgress:
     """Verify a change request's signatures; return who has signed, who still can, and whether there is a quorum.
 
-    Raises the errors of ``succession.verify_request``, except QuorumNotMet, and those of
+    Raises the errors of ``succession.verify_change_request``, except QuorumNotMet, and those of
     ``change_preview.compute_domain_state_after_change``.
     """
     signers = verify_change_request_signatures(state, approved)

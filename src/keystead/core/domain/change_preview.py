@@ -154,7 +154,7 @@ def compute_domain_state_after_change(before: DomainState, request: change_reque
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
     """Describe the domain's state as lines of text, grouped by section title.
 
-    Two states have the same description only if they are equal.
+    Two states have the same description if and only if they are equal.
     """
     return {
         "members": tuple(describe_member(member) for member in state.members),

@@ -39,7 +39,7 @@ EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
 def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
-    """Work out which services the domain was created with, and which were added later as part of each new host."""
+    """Work out which modules and services the domain was created with, and which joined with each later host."""
     joined_with: dict[bytes, bytes] = {}
     for change in changes:
         if isinstance(change, AddHost):

@@ -156,7 +156,7 @@ class TokenRepository(Protocol):
         """
 
     async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
-        """Store a module's signed commitment to install this version of the domain and no competing one.
+        """Store a module's signed promise to install this domain token and no competing one.
 
         Calling this again has no effect.
         """
@@ -165,19 +165,19 @@ class TokenRepository(Protocol):
         """Store the time at which a member installed an accepted token. An earlier entry is not overwritten."""
 
     async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
-        """Store how far the rollout of a domain token to the modules has progressed. The stage INSTALLED is final."""
+        """Store how far the installation of a domain token has progressed. The stage INSTALLED is final."""
 
     async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
-        """Store an approved request to cancel the rollout of a domain token, and update the rollout's stage.
+        """Store an approved request to abandon (cancel) a domain token, and update the installation's stage.
 
-        Deletes the confirmations that modules signed for any other request to cancel this rollout.
+        Deletes the consents that modules signed for any other request to abandon this token.
         """
 
     async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed statement that it will not install a domain token; idempotent."""
 
     async def mark_abandoned(self, token: bytes) -> None:
-        """Mark a domain token's rollout as cancelled, so that another token can become the next version."""
+        """Mark an accepted domain token as abandoned, so that another token can become the next version."""
 
     async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the domain tokens that a quorum abandoned (cancelled before installation), in order of version."""

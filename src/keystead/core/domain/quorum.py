@@ -99,7 +99,8 @@ def require_quorum(rule: Rule, signers: AbstractSet[OperatorId]) -> None:
 def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
     """Raise UnsatisfiableRule unless the quorum rules can be satisfied, and none is stricter than the default rule.
 
-    The default rule (``rules.constitutional``) applies to every kind of change that has no rule of its own.
+    ``governors`` are the operators that may sign change requests. The default rule (``rules.constitutional``) applies
+    to every kind of change that has no rule of its own.
     """
     _validate_quorum_rule(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]

@@ -62,7 +62,7 @@ def verify_change_request(
     """Verify that a change request applies to this domain state and is signed by a quorum; return the request.
 
     ``now`` is in milliseconds since the epoch. Pass ``now=None`` to skip the expiry check, for example if the modules
-    committed to the change before the request expired.
+    promised to install the resulting token before the request expired.
 
     Raises FormatError, WrongDomain, WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted,
     SignatureError, QuorumNotMet.

@@ -187,8 +187,8 @@ def list_reasons_to_keep_old_keys(
 ) -> tuple[str, ...]:
     """Return the reasons why the old domain keys cannot be destroyed yet. The reasons appear in JSON output.
 
-    ``backups`` lists the domain keys that each backup needs, for the backups started after the last rewrap. There must
-    be a backup that can be restored without the old domain keys.
+    ``backups`` lists the domain keys that each backup needs, for the backups started after the last rewrap. At least
+    one of these must need none of the old domain keys, or no restorable backup would remain.
 
     A lagging database replica is also a reason to wait. It may still have records under the old domain keys, and could
     become the primary.

@@ -186,7 +186,7 @@ class DataFormatUpgrader:
         return found
 
     def _get_format_level_of_module(self, module: bytes, incarnation: bytes | None) -> int:
-        """Return the highest data format level that a module supports; 0 if it has not reported one in this run."""
+        """Return the highest data format level that a module supports; 0 if it has reported none since it started."""
         known = self._supported_levels.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
 

@@ -82,7 +82,7 @@ class KeySweeper:
             await asyncio.sleep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
 
     async def sweep(self) -> int:
-        """Delete or rotate every key whose scheduled date has passed, and return the number of such keys.
+        """Delete or rotate every key whose scheduled date has passed, and return for how many that succeeded.
 
         Raises RepositoryUnavailable or PeerUnavailable.
         """
@@ -187,7 +187,7 @@ class DamagedKeyRemover:
         """Remove the damaged data of the keys that an approved request lists.
 
         Returns the domain version against which the request was verified. Keys are processed one at a time, and the
-        call can safely be repeated after an error.
+        call can safely be repeated. An error does not undo the removals from earlier keys.
 
         Raises the errors of ``verify_approved_change``, PeerUnavailable or RepositoryError. If no module accepts the
         request, the Refusal from the last one tried is raised.

@@ -26,7 +26,7 @@ class DomainMembershipTracker:
     def accept_token(self, token: bytes, promises: Sequence[bytes]) -> None:
         """Verify the domain token that the module now uses, and update the list of members if the token is newer.
 
-        ``promises`` are the members' signed commitments to that token. Raises a Refusal if the token or the promises
+        ``promises`` are the members' signed promises to install it. Raises a Refusal if the token or the promises
         are invalid. Raises OperatorError if the files with the domain's earlier versions are missing.
         """
         state, known_hash = self._refresh()

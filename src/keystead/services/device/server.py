@@ -112,7 +112,7 @@ class DeviceConnection(ChannelHandler):
         return device.GenerateKeyResponse(self._register_key(key, is_shared=True).key, wrapped)
 
     def wrap_key(self, request: device.WrapKeyRequest) -> device.WrapKeyResponse:
-        """Wrap a key for the HSM of another security module in the domain."""
+        """Wrap a key for the HSM of a member of the domain, which may be this module itself."""
         modulus = self._require_domain_key_support().get_hsm_public_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:

@@ -187,8 +187,8 @@ class JournalShipper:
     async def _can_resume_after_segment(self, newest: StoredSegment) -> bool:
         """Return whether the database's change journal picks up where the newest backup segment ends.
 
-        If the backup contains changes that the database has lost, writes to the database are blocked, and this raises
-        ChangesStopped.
+        If the backup contains changes that the database has lost, and this host is still in the domain, this method
+        records the loss, which blocks further changes. Raises ChangesStopped while any loss is unresolved.
         """
         checkpoint, database = newest.segment.checkpoint, self._context.database
         if checkpoint.position == 0:

@@ -37,7 +37,7 @@ class DomainDocumentPublisher(Protocol):
     def write_installed_domain_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Write a domain token that all modules have installed to the domain directory.
 
-        ``promises`` holds the modules' signed commitments to this token. They are written first, because readers need
+        ``promises`` holds the modules' signed promises to install it. They are written first, because readers need
         them to verify the token.
         """
 
@@ -150,7 +150,7 @@ class Coordinator:
         await self._advance_token_installation()
 
     async def record_promise_to_install_token(self, member: ModuleId, promise: bytes) -> None:
-        """Verify and store a security module's signed commitment to install the next version of the domain.
+        """Verify and store a security module's signed promise to install the pending domain token.
 
         Raises the errors of ``DomainTokenInstallation.verify_promise_to_install_token``.
         """
@@ -180,7 +180,7 @@ class Coordinator:
 
         - The token in the request is not the one that is being installed.
         - A module has already installed the token.
-        - All members have committed to installing the token, and the quorum declares some of them lost. A lost member
+        - All required members have promised to install the token, and the quorum declares members lost. A lost member
           may already have written records under the token's new domain key, so the installation must finish.
         """
         return await asyncio.shield(self._abandon_token_installation(approved))
@@ -366,8 +366,8 @@ class Coordinator:
     def _write_token_to_domain_directory(self, entry: DomainTokenInstallation) -> None:
         """Write a domain token to the directory that all services of this host read.
 
-        Each token is written twice. It is first written as pending, before any module commits to it, so that it cannot
-        get lost. It is written again when its installation is complete.
+        The token is first written as pending, before any module promises to install it, so that it cannot get lost. It
+        is written as installed when its installation is complete.
         """
         if entry.stage is installation.TokenInstallationStage.INSTALLED:
             self._documents.write_installed_domain_token(

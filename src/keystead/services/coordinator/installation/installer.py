@@ -156,7 +156,7 @@ class DomainTokenInstaller:
             raise WrongPredecessor("the module has installed a token that this coordinator does not know")
 
     async def _fetch_latest_token_from_module(self, connection: ModuleConnection) -> bytes:
-        """Return the newest domain token that the security module has committed to, whether installed yet or not."""
+        """Return the newest domain token that the module has promised to install, whether installed yet or not."""
         async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
             response = await connection.call(messages.ReadPromised())
         return messages.expect_response(messages.DomainTokenResponse, response).token

@@ -295,7 +295,7 @@ class DomainTokenChain:
         """Return the next message that brings a security module closer to the newest domain version.
 
         ``position`` is the version and hash of the module's current domain token, or None if the module has none.
-        ``promised`` is the hash of the token that the module has committed to installing next.
+        ``promised`` is the hash of the token that the module has promised to install next.
 
         Returns None if the module must wait. Also returns None if the coordinator does not know the module's current
         token, which means that the domain has forked or that the coordinator is out of date.

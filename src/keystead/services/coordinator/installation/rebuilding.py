@@ -31,7 +31,7 @@ class DomainTokenFileReader(Protocol):
         """Return the domain token for this version of the domain; None if that version has not been installed."""
 
     def read_promises_to_install_token(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
-        """Return the stored messages in which the given modules committed to installing this domain version."""
+        """Return the given modules' stored promises to install the domain token of this version."""
 
 
 async def rebuild_repository(

@@ -88,9 +88,9 @@ def get_hash_of_pending_domain_token(record: MembershipRecord) -> bytes | None:
 def make_consent_to_abandon_domain_token(
     state_store: StateStore, record: MembershipRecord, current: DomainStateWithKeys, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
-    """Sign a confirmation that this module will not install a domain token that a quorum has cancelled.
+    """Sign this module's consent to abandon a domain token at a quorum's request: it will not install the token.
 
-    Returns the updated membership record and the confirmation. Raises a Refusal if the quorum's request is invalid.
+    Returns the updated membership record and the consent. Raises a Refusal if the quorum's request is invalid.
     """
     abandonment = release.verify_request_to_abandon_token(current.state, current.hash, approved, now)
     for encoded in record.releases:
@@ -158,13 +158,14 @@ def make_sealing_key_proposal(
 def require_domain_token_not_abandoned(
     record: MembershipRecord, current: DomainStateWithKeys, successor: VerifiedDomainToken, statement: bytes
 ) -> None:
-    """Raise Abandoned if a quorum has abandoned (cancelled) this domain token.
+    """Raise Abandoned if this module has consented to abandon (cancel) the token, or has proof that it is abandoned.
 
     This stops a compromised coordinator from installing both an abandoned token and its replacement.
 
     An attempt to abandon a token fails if a member has already installed it. ``statement`` is such a member's signed
     confirmation. It overrides this module's own consent to abandon the token, but not a proof that the attempt
-    succeeded. Raises SignatureError or FormatError if ``statement`` is invalid.
+    succeeded. A confirmation does not count if the quorum declared its signer lost. Raises SignatureError or
+    FormatError if ``statement`` is invalid.
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
@@ -177,7 +178,7 @@ def require_domain_token_not_abandoned(
 
 
 def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedDomainToken) -> None:
-    """Raise PromiseBroken if this module has committed to a next domain token other than ``successor``."""
+    """Raise PromiseBroken if this module has promised to install a domain token other than ``successor``."""
     if get_hash_of_pending_domain_token(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 

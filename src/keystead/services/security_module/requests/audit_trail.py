@@ -39,7 +39,8 @@ def build_audit_block(
     loading its keys, and after execution. ``batches`` has the per-item results of batch operations.
 
     Requests without a valid proof of authentication are omitted. So are requests that the front end will resubmit:
-    those that need a custom key store first, had outdated records, or arrived before the module was ready.
+    those that need a custom key store first, had outdated records or unconfirmed new key material, or arrived before
+    the module was ready.
     """
     caller_indexes: dict[bytes, int] = {}
     callers: list[bytes] = []

@@ -113,7 +113,7 @@ class _TimeBudgetForBatchOperations:
         """CPU time at the first check."""
 
     def is_exhausted(self, factor: float) -> bool:
-        """Return whether the batch has used up its time budget. A ``factor`` above 1 extends the budget.
+        """Return whether the frame's batches have used up their shared budget. A ``factor`` above 1 extends it.
 
         The CPU clock is read only after enough wall-clock time has passed that the CPU budget could be used up.
         """

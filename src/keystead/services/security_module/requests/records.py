@@ -50,11 +50,11 @@ class RollbackGuard:
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
-        """Reject a key record if the module has seen a newer one for the same key; otherwise remember its version.
+        """Reject a key record if the module has seen a newer one of that key; otherwise remember its generation.
 
-        The version of a recently changed record is remembered only if ``is_committed`` is true, meaning that a front
-        end has reported the database commit. Remembering a change that is never committed would make the module reject
-        the stored record until it restarts.
+        The generation (change counter) of a recently changed record is remembered only if ``is_committed`` is true,
+        meaning that a front end has reported the database commit. Remembering a change that is never committed would
+        make the module reject the stored record until it restarts.
 
         If the newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_ERROR_CODE, so that the
         front end reads the record again. If it appeared longer ago, the repository was rolled back, and this raises
