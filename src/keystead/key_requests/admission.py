@@ -79,8 +79,8 @@ class AdmissionController:
     def check_quota_for_created_keys(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
         """Return whether the quotas allow this change now.
 
-        A change that creates a key counts against the CreateKey quota. CreateKey requests and KMIP requests are exempt,
-        because they have already been counted.
+        If the change creates a key, this call counts it against the CreateKey quota. It skips CreateKey requests, which
+        ``admit`` has already counted, and KMIP changes, which have their own quota.
         """
         is_counted = admitted.operation.get_quota_name(admitted.request) in {CREATE_KEY_QUOTA, KMIP_CHANGES_QUOTA}
         creates_key = any(not key.replaces for key in change.keys)

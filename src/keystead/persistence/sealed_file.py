@@ -248,8 +248,8 @@ class SealedFile:
     def _compute_next_generation(self, present: int, *, is_keyed: bool) -> int:
         """Return the generation (version number) for the next write of the file.
 
-        For a file that an older Keystead version created (file format 1), the number stays 0 until the file is shared
-        with other hosts. Such a file therefore never counts as newer than another host's.
+        For a file that was created without a generation number (file format 1), the number stays 0 until the file is
+        shared with other hosts. Until then, the file therefore never counts as newer than another host's.
         """
         return present + 1 if present or (self._keyed and is_keyed) else 0
 

@@ -75,8 +75,8 @@ class IdentityAuditTrail:
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write the events durably to the audit trail, and sign them.
 
-        Raises NotWrittenDown if the write fails, or if the events would use disk space that is reserved for revoking
-        access.
+        Raises NotWrittenDown if the write fails, or if the only free disk space is a reserve that these events may not
+        use. The reserve is for revocations and for commands that are run on the host.
         """
         with self._lock_and_seek_to_end() as trail:
             usage = self._log.get_disk_usage()

@@ -142,7 +142,7 @@ class CredentialStore(CredentialReader):
     def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
-        By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
+        By default, this host's own key is used. Pass ``key`` to use a key that this host has not stored.
         """
         if key is None:
             return self._open_snapshot(sealed).stored

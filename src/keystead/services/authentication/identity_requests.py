@@ -395,7 +395,7 @@ async def _skip_key_refresh(_: str) -> bool:
 
 
 def _reject_query_string_and_target_header(request: IdentityRequest, form: decoding.DecodedQueryRequest) -> None:
-    """Raise ServiceError if the request has a query string or an X-Amz-Target header.
+    """Raise ServiceError if the request has an X-Amz-Target header, or a query string where none is allowed.
 
     Only AssumeRoleWithWebIdentity may use a query string, and only without a body. Otherwise the query parameters would
     be ignored, although the client might rely on them to restrict the request. With an X-Amz-Target header, the signed

@@ -366,7 +366,7 @@ class StorageAuthorizer:
         return AuthenticatedKmsRequest(request.action, request.body, proof, AccountId(shared_claims.account))
 
     def _update_bucket_record(self, verified: _VerifiedRequest) -> Bucket | None:
-        """Apply the request to the bucket's record, and return the new record; None if the request changes nothing.
+        """Apply the request to the bucket's record, and return the new record; None if the record is not affected.
 
         Raises ServiceError.
         """

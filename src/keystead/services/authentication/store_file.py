@@ -60,7 +60,7 @@ class IdentityStoreFile:
     def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
-        By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
+        By default, this host's own key is used. Pass ``key`` to use a key that this host has not stored.
         """
         return open_store(sealed, key or self.file.get_decryption_key(sealed), self._codec)
 

@@ -67,7 +67,10 @@ class PeerHostAuthenticator:
         if host not in self._client_contexts:
             keys = [key for key, link in self._links.items() if link.name == host]
             if not keys:
-                raise PeerUnavailable(f"host {host} is not part of the domain: check its name, or add it to the domain")
+                raise PeerUnavailable(
+                    f"host {host} is not part of the domain, because no operator of that name has the 'link' "
+                    "permission: check the name, or add the host to the domain"
+                )
             self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
         return self._client_contexts[host]
 

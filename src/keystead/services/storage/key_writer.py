@@ -26,8 +26,8 @@ class KeyCreationWaiter(KeyWriter):
 
         Raises DuplicateError if another key has the same alias, and PeerUnavailable on a timeout.
 
-        An update of a key's last-used time is not worth waiting for. It raises RepositoryUnavailable, because this
-        service cannot write to the repository itself.
+        An update of a key's last-used time is not worth waiting for. It raises RepositoryUnavailable immediately,
+        because this service cannot write to the repository itself.
         """
         if all(key.replaces for key in change.keys):
             raise RepositoryUnavailable(

@@ -239,8 +239,8 @@ def _render_list_objects_v2_pagination(
 def _reorder_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
     """Move the version with the ID ``null`` to its place among an object's versions; SeaweedFS always lists it last.
 
-    The other versions are not sorted by timestamp, because SeaweedFS updates a version's timestamp when its Object Lock
-    settings change.
+    The other versions keep their order. Sorting them by timestamp would be wrong, because SeaweedFS updates a version's
+    timestamp when its Object Lock settings change.
     """
 
     def is_newer(null: Mapping[str, str | int], other: Mapping[str, str | int]) -> bool:

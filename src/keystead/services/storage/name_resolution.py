@@ -28,7 +28,8 @@ class OriginalObjectNameFinder:
     def is_near_request_limit(self) -> bool:
         """Whether the listing page should end early, because resolving names has taken too many requests.
 
-        Each page may send the object store ``_MAX_QUERIES_PER_PAGE`` requests, and a single name can need half of them.
+        Each page may send the object store ``_MAX_QUERIES_PER_PAGE`` requests. Ending the page after half of them
+        reserves the other half for finishing the current name.
         """
         return self._query_count > _MAX_QUERIES_PER_PAGE // 2
 

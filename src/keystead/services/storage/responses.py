@@ -135,7 +135,10 @@ def extract_object_headers(response: ClientResponse | StoreError) -> CIMultiDict
 
 
 def build_xml_response(body: bytes, headers: Mapping[str, str] | None = None) -> Response:
-    """Return a response with an XML body. Any Content-Type in ``headers`` is replaced with ``application/xml``."""
+    """Return a response with an XML body.
+
+    A Content-Type in ``headers`` describes a stored object, not this body, so it is replaced with ``application/xml``.
+    """
     others = {name: value for name, value in (headers or {}).items() if name.lower() != "content-type"}
     return Response(body=body, headers=others, content_type=XML_CONTENT_TYPE)
 
@@ -146,7 +149,10 @@ def build_encryption_headers(key_arn: str) -> dict[str, str]:
 
 
 def to_client_error(error: Exception) -> ServiceError:
-    """Return the error that the client sees. An internal error is replaced with a generic one that has no details."""
+    """Return the error that the client sees.
+
+    An internal error is replaced with a generic one, which reveals only whether a retry may help.
+    """
     if isinstance(error, PeerUnavailable):
         return ServiceError("ServiceUnavailable", "Please reduce your request rate.")
     if not isinstance(error, ServiceError):

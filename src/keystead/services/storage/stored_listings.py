@@ -90,7 +90,7 @@ class ObjectStoreListing:
         """Yield the next page of the listing as pairs of object name and XML entry, in order.
 
         The page starts after the object ``name`` and its version ID ``identifier``. Raises ServiceError if the object
-        store fails, or if it claims to have more entries but returns none.
+        store fails, or if it claims to have more entries but returns no new ones.
         """
         start = name, identifier
         if identifier == "null" and self._store.product is ObjectStoreSoftware.CEPH:

@@ -231,7 +231,7 @@ class ObjectReader:
         """Yield the plaintext from ``start`` up to ``end``, reusing ``full_response`` if the object is already open.
 
         Raises ServiceError before yielding any byte that fails authentication. If another request has overwritten or
-        deleted the object, the exception ``Replaced`` is raised before the first byte, never later.
+        deleted the object, this may raise the exception ``Replaced``, but only before the first byte is yielded.
         """
         try:
             parts = (

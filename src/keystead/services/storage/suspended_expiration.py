@@ -20,7 +20,7 @@ async def check_rules_against_versioning_state(store: ObjectStore, bucket: str, 
 async def check_versioning_can_be_suspended(store: ObjectStore, bucket: str) -> None:
     """Raise ServiceError NotImplemented if suspending versioning would break the bucket's lifecycle rules.
 
-    Ceph cannot expire objects while versioning is suspended.
+    Ceph does not expire current versions correctly while versioning is suspended.
     """
     if store.product is ObjectStoreSoftware.CEPH:
         _reject_rules_that_expire_objects(await read_lifecycle_rules(store, bucket))

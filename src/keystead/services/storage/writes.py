@@ -66,8 +66,8 @@ def needs_exclusive_commit(store: ObjectStore, *, is_conditional: bool) -> bool:
 async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: InFlightWrite) -> None:
     """Make other requests for the object wait until this write ends.
 
-    Raises ServiceError if another write overlapped this one on SeaweedFS, which could then evaluate a precondition such
-    as ``If-Match`` wrongly.
+    Raises ServiceError if another write or deletion overlapped this one in a SeaweedFS bucket with versioning enabled.
+    SeaweedFS could then evaluate a precondition such as ``If-Match`` wrongly.
     """
     await store.running_writes.begin_commit(write)
     await check_no_concurrent_write(store, name, write)
