@@ -35,8 +35,8 @@ from tests.simulators.fixed_rsa_keys import check_once
 
 KEY_BYTES = 32
 _HEX_KEY_PATTERN = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
-_ESCROW_ENTRY_BYTES = root_slot.SECRET_VERSION_NUMBER_BYTES + KEY_BYTES
-_SEALED_HEADER_BYTES = 1 + root_slot.SECRET_VERSION_NUMBER_BYTES
+_ESCROW_ENTRY_BYTES = root_slot.GENERATION_NUMBER_BYTES + KEY_BYTES
+_SEALED_HEADER_BYTES = 1 + root_slot.GENERATION_NUMBER_BYTES
 _SEALING_KEY_SLICE = slice(signatures.PRIVATE_KEY_BYTES, signatures.PRIVATE_KEY_BYTES + hpke.PRIVATE_KEY_BYTES)
 _OFFERED_KEY_SLICE = slice(_SEALING_KEY_SLICE.stop, _SEALING_KEY_SLICE.stop + hpke.PRIVATE_KEY_BYTES)
 
@@ -75,7 +75,7 @@ class Attacker:
         for name, content in image.items():
             if name.startswith("root-slot"):
                 if with_root_slots:
-                    self.keys.add(content[root_slot.SECRET_VERSION_NUMBER_BYTES :])
+                    self.keys.add(content[root_slot.GENERATION_NUMBER_BYTES :])
             elif name == module_file.FILE_NAME:
                 self.files.add(content)
             else:

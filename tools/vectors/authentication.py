@@ -16,7 +16,7 @@ from keystead.core.protocols.authentication import (
     KmipRequestBatch,
     RegistryEncryptionKeysRequest,
     RegistryEncryptionKeysResponse,
-    RequestDenial,
+    RequestFailure,
     ResealBucketRecordsRequest,
     ResealBucketRecordsResponse,
     encode,
@@ -43,7 +43,7 @@ _KEYS = RegistryEncryptionKeysResponse(_INTRODUCTION.operator, b"sealed keys")
 _VERDICTS = AuthenticationResultBatch(
     7,
     (b"token", b""),
-    (AuthenticationSuccess(b"proof", 0, _ACCOUNT, _REGION), RequestDenial("AccessDeniedException", None)),
+    (AuthenticationSuccess(b"proof", 0, _ACCOUNT, _REGION), RequestFailure("AccessDeniedException", None)),
 )
 
 

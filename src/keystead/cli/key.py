@@ -201,10 +201,10 @@ def suspend(
     Asks you to confirm.
     """
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import suspend_key_and_write_only_copy, suspend_with_public_key
+    from keystead.admin.client.key_changes import suspend_key_by_exporting_it, suspend_with_public_key
 
     file = _choose_one_file(sealed_key, public_key, "--public-key")
-    run = suspend_key_and_write_only_copy if public_key is None else suspend_with_public_key
+    run = suspend_key_by_exporting_it if public_key is None else suspend_with_public_key
     raise typer.Exit(run(ConnectionOptions(profile, region, data), key, file, confirmed=yes, as_json=as_json))
 
 

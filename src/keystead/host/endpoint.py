@@ -64,7 +64,7 @@ def is_production_directory(data: Path) -> bool:
     ).isolation == SEPARATE_USERS_ISOLATION
 
 
-def require_development_data_directory(data: Path) -> None:
+def reject_production_data_directory(data: Path) -> None:
     """Raise ForbiddenError if a data directory belongs to a production host instead of ``keystead up``."""
     if is_production_directory(data):
         raise ForbiddenError(

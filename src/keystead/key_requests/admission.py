@@ -76,7 +76,7 @@ class AdmissionController:
             raise build_throttling_error()
         return AdmittedRequest(operation, body, request, authenticated, digest)
 
-    def check_quota_for_created_keys(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
+    def try_consume_key_creation_quota(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
         """Return whether the quotas allow this change now.
 
         If the change creates a key, this call counts it against the CreateKey quota. It skips CreateKey requests, which

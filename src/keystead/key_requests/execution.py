@@ -274,7 +274,7 @@ class RequestExecutor:
         if admitted.operation.mutates:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
             # that it needs.
-            is_admitted = self._admission.check_quota_for_created_keys(admitted, change)
+            is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
             return is_admitted and await self._write_change(change, admitted.operation)
         if self._cache.standbys is None:
             await self._write_last_use(change)

@@ -86,7 +86,7 @@ class DomainTokenFiles:
         _write_if_changed(self._disk, format_token_file_name(version), token)
 
     @property
-    def pending_domain_token(self) -> bytes | None:
+    def last_started_domain_token(self) -> bytes | None:
         """The last domain token that the coordinator started to send to the security modules, or None.
 
         The token may no longer be pending, because its file remains after the modules have installed it.

@@ -7,7 +7,7 @@ from keystead.core.journal import CHANGE_CODEC, KeyRemovedEvent, KeysChangedEven
 from keystead.core.keys.record import UNLIMITED_KEY_QUOTA, KeyChange
 from keystead.persistence.database import Transaction
 from keystead.persistence.key_writer import (
-    ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL,
+    REGISTER_WRITABLE_DOMAIN_KEY_SQL,
     UPSERT_KEY_TOKEN_SQL,
     remove_key,
     write_change,
@@ -43,7 +43,7 @@ async def _register_domain_keys(keys: Sequence[KeyChange], transaction: Transact
     """Register the domain keys that a replayed change uses, in case the database lost them too."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
-        await transaction.execute(ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME_MS))
+        await transaction.execute(REGISTER_WRITABLE_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME_MS))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:

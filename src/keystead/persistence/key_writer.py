@@ -63,7 +63,7 @@ DELETE_RETIRING_PRINCIPAL: Final = "DELETE FROM grant_retirers WHERE region = ? 
 INSERT_RETIRING_PRINCIPAL: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
 SELECT_KEY_WITH_METADATA_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
 PER_KEY_TABLES: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
-ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL: Final = (
+REGISTER_WRITABLE_DOMAIN_KEY_SQL: Final = (
     "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
 )
 FORBID_WRITES_UNDER_DOMAIN_KEY_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
@@ -117,7 +117,7 @@ class SqlWriteFenceForDomainKeys(WriteFenceForDomainKeys):
         """Allow key records that are encrypted under a new domain key to be stored."""
         with mark_durable_write(DurableWriteKind.ADMISSION):
             await self._database.write(
-                lambda transaction: transaction.execute(ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key, now))
+                lambda transaction: transaction.execute(REGISTER_WRITABLE_DOMAIN_KEY_SQL, (domain_key, now))
             )
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:

@@ -6,7 +6,7 @@ from keystead.persistence.database import Database, Transaction
 
 CREDENTIAL_USAGE_ROW_NAME: Final = "last-used"
 _SELECT_CREDENTIAL_USAGE_TIMES: Final = "SELECT generation, content FROM registers WHERE name = ?"
-_UPSERT_CREDENTIAL_USAGE_TIMES: Final = """
+_COMPARE_AND_SWAP_USAGE_TIMES_SQL: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
 SET generation = excluded.generation, content = excluded.content WHERE registers.generation = ?"""
 _ROW_VERSION_WRAPAROUND_LIMIT: Final = 2**62
@@ -31,7 +31,7 @@ async def replace_credential_usage_times(database: Database, generation: int, co
 
     async def write(transaction: Transaction) -> None:
         await transaction.execute(
-            _UPSERT_CREDENTIAL_USAGE_TIMES,
+            _COMPARE_AND_SWAP_USAGE_TIMES_SQL,
             (CREDENTIAL_USAGE_ROW_NAME, (generation + 1) % _ROW_VERSION_WRAPAROUND_LIMIT, content, generation),
         )
 

@@ -46,7 +46,7 @@ from keystead.host.config.schema import (
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import RootCredentials, require_development_data_directory, write_credentials
+from keystead.host.endpoint import RootCredentials, reject_production_data_directory, write_credentials
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.service_names import read_module_list, write_hsm_configuration, write_module_list
 from keystead.identifiers import DomainId
@@ -156,7 +156,7 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     assert (state / "run" / "module-4.sock").readlink() == Path("/run/keystead/module-4/socket")
     assert (state / "repository.sqlite").read_text() == "repository.sqlite"
     with pytest.raises(ForbiddenError, match="run as separate users"):
-        require_development_data_directory(state)
+        reject_production_data_directory(state)
     with pytest.raises(ForbiddenError, match="configures its own database"):  # the roles would go on with the old one
         move_repository("postgresql://localhost/keys", state, as_json=True)
 

@@ -136,9 +136,9 @@ def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
         monitoring.MonitoringReport("", (metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(count),)) for count in (0, 1)
     )
-    assert "Set names" in host_status.warn_if_any_host_name_accepted(without, SEPARATE_USERS_ISOLATION)[0]
-    assert host_status.warn_if_any_host_name_accepted(with_names, SEPARATE_USERS_ISOLATION) == []
-    assert host_status.warn_if_any_host_name_accepted(without, SHARED_USER_ISOLATION) == []
+    assert "Set names" in host_status.find_host_name_warnings(without, SEPARATE_USERS_ISOLATION)[0]
+    assert host_status.find_host_name_warnings(with_names, SEPARATE_USERS_ISOLATION) == []
+    assert host_status.find_host_name_warnings(without, SHARED_USER_ISOLATION) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:

@@ -20,7 +20,7 @@ from keystead.admin.recovery.commands import (
     read_passphrases,
     select_recovery_member,
 )
-from keystead.admin.recovery.member import RecoveryMember, create_offline_module, load_offline_module
+from keystead.admin.recovery.member import RecoveryMember, create_recovery_member, load_recovery_member
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
     AddDomainKey,
@@ -56,7 +56,7 @@ class RecoverySetup:
         publish_genesis_document(self.disk, self.domain.genesis)
         self.documents = DomainTokenFiles(self.disk)
         self.change(AddDomainKey())
-        with create_offline_module(self.medium, self.view, make_passphrase()) as member:
+        with create_recovery_member(self.medium, self.view, make_passphrase()) as member:
             self.member = self.make_member_entry(member, MemberRole.RECOVERY)
         self.change(AddMember(self.member))
 
@@ -104,11 +104,11 @@ def test_a_recovery_member_catches_up_with_changes_made_while_it_was_offline(rec
     """After two more changes it gets the newest domain keys, and a wrong passphrase leaves the medium unchanged."""
     recovery_setup.change(AddDomainKey())
     recovery_setup.change(AddDomainKey())
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         assert member.propose_sealing_key().offer
     with (
         pytest.raises(ForbiddenError, match="passphrase is wrong"),
-        load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase("another")),
+        load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase("another")),
     ):
         pass
 
@@ -116,14 +116,14 @@ def test_a_recovery_member_catches_up_with_changes_made_while_it_was_offline(rec
 def test_an_older_copy_of_the_medium_cannot_take_over(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """After a renewal only the medium with the new sealing key can continue."""
     shutil.copytree(recovery_setup.medium, tmp_path / "copy")
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         offer = member.propose_sealing_key().offer
     recovery_setup.change(RenewSealingKey(offer))
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         assert member.confirm_sealing_keys_are_destroyed().attestation
     with (
         pytest.raises(ForbiddenError, match="older copy"),
-        load_offline_module(tmp_path / "copy", recovery_setup.view, make_passphrase()),
+        load_recovery_member(tmp_path / "copy", recovery_setup.view, make_passphrase()),
     ):
         pass
 
@@ -134,12 +134,12 @@ def test_a_recovery_member_rejects_documents_older_than_those_it_has_seen(
     """Recovering with older documents would undo changes of the domain."""
     shutil.copytree(tmp_path / "domain", tmp_path / "former")
     recovery_setup.change(AddDomainKey())
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()):
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()):
         pass
     former = DomainDirectory(HostDisk(tmp_path / "former"), recovery_setup.domain.state.domain_id)
     with (
         pytest.raises(ForbiddenError, match="is older than"),
-        load_offline_module(recovery_setup.medium, former, make_passphrase()),
+        load_recovery_member(recovery_setup.medium, former, make_passphrase()),
     ):
         pass
 
@@ -152,7 +152,7 @@ def test_a_token_without_its_promises_is_not_followed(recovery_setup: RecoverySe
     )
     with (
         pytest.raises(ForbiddenError, match="cannot apply"),
-        load_offline_module(recovery_setup.medium, view, make_passphrase()),
+        load_recovery_member(recovery_setup.medium, view, make_passphrase()),
     ):
         pass
 
@@ -194,10 +194,10 @@ def test_an_interrupted_recovery_can_be_resumed(recovery_setup: RecoverySetup, w
     version = recovery_setup.domain.state.version
     with (
         pytest.raises(DiskRemovedError),
-        load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member,
+        load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member,
     ):
         member.apply_approved_change(approved, InterruptedDocuments(recovery_setup, when))
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         if when == "before it is published":  # already promised
             with pytest.raises(PromiseBroken):
                 member.apply_approved_change(
@@ -212,16 +212,16 @@ def test_an_interrupted_recovery_can_be_resumed(recovery_setup: RecoverySetup, w
 
 def test_a_medium_is_never_overwritten(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """An existing member is opened again. A directory with other files is refused."""
-    with create_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with create_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         assert recovery_setup.make_member_entry(member, MemberRole.RECOVERY) == recovery_setup.member
     with (
         pytest.raises(ForbiddenError, match="not empty"),
-        create_offline_module(tmp_path, recovery_setup.view, make_passphrase()),
+        create_recovery_member(tmp_path, recovery_setup.view, make_passphrase()),
     ):
         pass
     with (
         pytest.raises(NotFoundError, match="does not contain"),
-        load_offline_module(tmp_path, recovery_setup.view, make_passphrase()),
+        load_recovery_member(tmp_path, recovery_setup.view, make_passphrase()),
     ):
         pass
 
@@ -243,7 +243,7 @@ def test_the_passphrase_is_one_line_of_a_file(tmp_path: Path) -> None:
 def test_requests_read_a_members_identity_from_a_file(recovery_setup: RecoverySetup, tmp_path: Path) -> None:
     """The member's identity can add it, and is refused for other requests."""
     said = tmp_path / "recovery.identity"
-    with load_offline_module(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
+    with load_recovery_member(recovery_setup.medium, recovery_setup.view, make_passphrase()) as member:
         said.write_bytes(encode_reply(UNSOLICITED_CALL_NUMBER, member.get_public_identity()))
     peers = LocalServicesClient(tmp_path)
     assert peers.fetch_module_public_keys(f"file:{said}", "recovery").id == recovery_setup.member.id

@@ -14,7 +14,7 @@ from keystead.core.protocols.authentication import (
     AuthenticationResultBatch,
     Challenge,
     ChallengeResponse,
-    RequestDenial,
+    RequestFailure,
     decode_message_to_authentication_service,
     encode,
 )
@@ -79,7 +79,7 @@ class SingleChannelNetwork(UnixNetwork):
 
     def deny_batch(self, number: int, size: int) -> None:
         """Deny a batch."""
-        denied = RequestDenial("AccessDeniedException", None)
+        denied = RequestFailure("AccessDeniedException", None)
         self.handlers[0].on_channel_message(encode(AuthenticationResultBatch(number, (), (denied,) * size)))
 
 
@@ -287,7 +287,7 @@ class DenyingHandler(ChannelHandler):
         decoded = decode_message_to_authentication_service(message)
         if isinstance(decoded, AuthenticationBatch) and self.channel is not None:
             verdict = (
-                RequestDenial(self.service.name, None) if any(self.service.vouchers) else MODULES_UNREACHABLE_ERROR
+                RequestFailure(self.service.name, None) if any(self.service.vouchers) else MODULES_UNREACHABLE_ERROR
             )
             self.channel.send(
                 encode(

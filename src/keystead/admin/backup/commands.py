@@ -115,10 +115,10 @@ def preview_restore(
     """
     work_directory = next(parent for parent in data.absolute().parents if parent.is_dir())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
-        return _compute_restore_outcome(copy, summary, against, source)
+        return _replay_changes_and_find_losses(copy, summary, against, source)
 
 
-def _compute_restore_outcome(
+def _replay_changes_and_find_losses(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
@@ -147,7 +147,7 @@ def restore_to_directory(
         with _unpack_and_verify(archive, trusted_parent) as (restored, unpacked):
             summary = unpacked
             if source is not None:
-                summary = _compute_restore_outcome(restored, unpacked, against, source)
+                summary = _replay_changes_and_find_losses(restored, unpacked, against, source)
             elif against is not None:
                 find_data_lost_by_restore(summary.manifest, against)
             _start_journal_epoch(restored / SQLITE_FILE)

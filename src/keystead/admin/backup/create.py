@@ -225,7 +225,7 @@ def _read_pending_domain_keys(directory: Path) -> set[bytes]:
     """Return the domain keys in the domain token that is still being installed; modules may already use them."""
     begun = domain_directory.DomainTokenFiles(
         system.HostDisk(directory / DOMAIN_DIRECTORY, public=True)
-    ).pending_domain_token
+    ).last_started_domain_token
     try:
         body = None if begun is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(begun).body)
     except FormatError:

@@ -79,7 +79,7 @@ class BackupFileUpdater:
 
         If any of them cannot be used, this writes nothing and raises ReplayStoppedError; the replay must then end.
         """
-        state = self._verify_new_domain_files(documents)
+        state = self._stage_and_verify_domain_files(documents)
         newer = {
             name: sealed for name, sealed in registers.items() if self._is_newer_than_restored_file(name, sealed, time)
         }
@@ -94,7 +94,7 @@ class BackupFileUpdater:
         self.state = state
         self.replaced_stores |= newer
 
-    def _verify_new_domain_files(self, documents: Mapping[str, bytes]) -> DomainState:
+    def _stage_and_verify_domain_files(self, documents: Mapping[str, bytes]) -> DomainState:
         """Verify new domain documents in memory, without writing them, and return the resulting domain state."""
         if not documents:
             return self.state

@@ -179,7 +179,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 
-def suspend_key_and_write_only_copy(
+def suspend_key_by_exporting_it(
     options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool
 ) -> int:
     """Suspend a key by moving the only copy of its encrypted key material to a file, after asking the user."""

@@ -107,7 +107,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
 def _chdir_to_data_directory(data: Path) -> None:
     """Change to the data directory; raises ForbiddenError if it belongs to another user."""
     safe_paths.require_own_directory(data)
-    endpoint.require_development_data_directory(data)
+    endpoint.reject_production_data_directory(data)
     documents.enter_data_directory(data)
 
 

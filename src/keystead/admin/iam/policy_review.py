@@ -112,7 +112,7 @@ def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
         name = f"{statement.effect.value} statement {statement.sid or number}"
         if document.kind is PolicyKind.TRUST:
             yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
-        elif _covers_list_all_my_buckets(statement) and covers_action(
+        elif _has_resource_matching_all_buckets(statement) and covers_action(
             statement, "s3:ListAllMyBuckets", PolicyEvaluationBudget()
         ):
             applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
@@ -136,7 +136,7 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
         yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
 
 
-def _covers_list_all_my_buckets(statement: Statement) -> bool:
+def _has_resource_matching_all_buckets(statement: Statement) -> bool:
     """Return whether a statement's resources match the ARN against which s3:ListAllMyBuckets is authorized.
 
     Returns False if one of the resources is a plain ``*``.

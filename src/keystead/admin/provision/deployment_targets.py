@@ -92,7 +92,7 @@ class DeploymentTarget(ABC):
         asyncio.run(move_to_postgresql(source, url))
 
     @abstractmethod
-    def write_deployment_files(
+    def install_host_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Move the files of the staging directory to their final locations, and write the configuration."""
@@ -101,7 +101,7 @@ class DeploymentTarget(ABC):
 class _SingleHostTarget(DeploymentTarget):
     """A target whose services share the file system of one host."""
 
-    def write_deployment_files(
+    def install_host_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Move the files of the staging directory to their final locations, and write the configuration."""
@@ -281,7 +281,7 @@ class KubernetesTarget(DeploymentTarget):
         """
         require_database_without_keys(source)
 
-    def write_deployment_files(
+    def install_host_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Write the Kubernetes objects to one file, instead of installing files on a host."""

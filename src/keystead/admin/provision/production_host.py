@@ -324,7 +324,7 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
     choices = _build_production_settings(
         installation, service_names.read_module_list(incoming.path), incoming.path, options
     )
-    return DEPLOYMENT_TARGETS[options.layout].write_deployment_files(incoming.path, installation, choices, options)
+    return DEPLOYMENT_TARGETS[options.layout].install_host_files(incoming.path, installation, choices, options)
 
 
 def _set_up_chosen_database(incoming: DataDirectory, options: HostOptions) -> Installation:

@@ -65,7 +65,7 @@ def run_all_services(options: UpOptions) -> int:
     """Run all services until a signal stops them."""
     require_tls_unless_loopback(options.host, tls=options.tls_cert is not None)
     directory = DataDirectory(options.data.resolve())
-    endpoint.require_development_data_directory(directory.path)
+    endpoint.reject_production_data_directory(directory.path)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):
         terminal.print_message(problem)

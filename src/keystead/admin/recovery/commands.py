@@ -15,7 +15,12 @@ from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.requests import RequestOptions, write_request
 from keystead.admin.output.formatting import format_command, format_start_command
-from keystead.admin.recovery.member import RecoveryMember, create_offline_module, load_offline_module, select_passphrase
+from keystead.admin.recovery.member import (
+    RecoveryMember,
+    create_recovery_member,
+    load_recovery_member,
+    select_passphrase,
+)
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest, RecoverDomain
 from keystead.core.domain.recovery import plan_next_disaster_recovery_step
@@ -194,7 +199,7 @@ def create_offline_recovery_member(
     """Create a recovery member, and write its identity to a file."""
     domain, passphrase = read_domain(source), choose_passphrase(medium.passphrase_file)
     _harden_process()
-    with create_offline_module(medium.directory, domain, passphrase) as member:
+    with create_recovery_member(medium.directory, domain, passphrase) as member:
         identity = member.get_public_identity()
     _write_response(output, identity, ("add-module", "recovery", f"file:{output}", "--offline"), as_json=as_json)
     if not as_json:
@@ -289,7 +294,7 @@ def _harden_process() -> None:
 def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) -> Iterator[RecoveryMember]:
     """Load the recovery member from its files, and yield it. A Refusal is re-raised as OperatorError."""
     _harden_process()
-    with load_offline_module(
+    with load_recovery_member(
         medium.directory, domain, select_passphrase(medium.directory, read_passphrases(medium.passphrase_file))
     ) as member:
         try:

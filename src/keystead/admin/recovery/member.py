@@ -29,7 +29,7 @@ class RecoveryMember:
     """An opened recovery member that has installed the newest domain version."""
 
     def __init__(self, state_store: store.StateStore, membership: Membership) -> None:
-        """Wrap an opened state store. Use ``load_offline_module`` or ``create_offline_module`` instead of this."""
+        """Wrap an opened state store. Use ``load_recovery_member`` or ``create_recovery_member`` instead of this."""
         self._state_store = state_store
         self._membership = membership
 
@@ -62,7 +62,7 @@ class RecoveryMember:
         resumed after an interruption. If this raises Refusal, nothing was published.
         """
         now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
-        token = documents.pending_domain_token
+        token = documents.last_started_domain_token
         if token is None or self._membership.pending_domain_token_hash != hash_token(token):
             token = self._membership.build_next_token(change_request.APPROVED_REQUEST_CODEC.encode(approved), now)
             documents.write_pending_domain_token(token)
@@ -108,7 +108,7 @@ class RecoveryMember:
 
 
 @contextmanager
-def create_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def create_recovery_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Create a recovery member in the empty directory ``medium``, and yield it; raises OperatorError.
 
     If the directory already contains a recovery member, that member is loaded instead.
@@ -139,7 +139,7 @@ def select_passphrase(directory: Path, passphrases: Sequence[Secret]) -> Secret:
 
 
 @contextmanager
-def load_offline_module(directory: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def load_recovery_member(directory: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Yield the recovery member (a security module that is kept offline) from ``directory``; raises OperatorError."""
     if not (directory / module_file.FILE_NAME).is_file():
         raise NotFoundError(

@@ -89,7 +89,7 @@ def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int
 
     async def restore_changes(database: Database) -> tuple[int, DataLossSummary | None]:
         if copy is not None:
-            await _compare_database_with_journal_copy(database, copy)
+            await _detect_and_record_lost_changes(database, copy)
         recovered = await lost_changes.recover_changes(database, lambda count: print_message(f"recovered: {count}"))
         return recovered, await lost_changes.summarize_losses(database)
 
@@ -147,7 +147,7 @@ async def _read_report(database: Database, *, as_json: bool) -> LossReport:
     return LossReport() if losses is None else LossReport(*losses, keys)
 
 
-async def _compare_database_with_journal_copy(database: Database, copy: Path) -> None:
+async def _detect_and_record_lost_changes(database: Database, copy: Path) -> None:
     with sqlite.open_read_only(copy) as connection:
         sqlite.require_unmodified_schema(connection)
     async with open_database_context(str(copy)) as evidence:

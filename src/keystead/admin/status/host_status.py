@@ -446,10 +446,10 @@ async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> lis
     reports = await read_reports_from_processes(
         UnixNetwork(), {service_names.IDENTITY_SERVICE: _find_monitoring_address(service_names.IDENTITY_SERVICE)}
     )
-    return [*failures, *warn_if_any_host_name_accepted(reports[service_names.IDENTITY_SERVICE], endpoint.isolation)]
+    return [*failures, *find_host_name_warnings(reports[service_names.IDENTITY_SERVICE], endpoint.isolation)]
 
 
-def warn_if_any_host_name_accepted(identity: MonitoringReport | None, isolation: str) -> list[str]:
+def find_host_name_warnings(identity: MonitoringReport | None, isolation: str) -> list[str]:
     """Return a warning if the identity service of a production host accepts requests signed for any host name."""
     if (
         identity is None

@@ -50,12 +50,13 @@ async def check_configured_services(directory: Path) -> tuple[list[Problem], lis
             problems.append(Problem(error.problem, error.next_step))
     reports = await read_reports_from_processes(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
-    return [*problems, *next_steps.find_systemd_service_problems(reports, slow)], _warn_about_unmonitored_services(
-        directory, addresses
-    )
+    return [
+        *problems,
+        *next_steps.find_systemd_service_problems(reports, slow),
+    ], _build_warnings_for_unmonitored_services(directory, addresses)
 
 
-def _warn_about_unmonitored_services(directory: Path, addresses: dict[str, str]) -> list[str]:
+def _build_warnings_for_unmonitored_services(directory: Path, addresses: dict[str, str]) -> list[str]:
     path = directory / f"{service_names.METRICS_SERVICE}.toml"
     try:
         watched = load(path, MetricsConfiguration).processes.values()

@@ -273,7 +273,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the operator with this id, or None."""
         return self.operators_by_id.get(operator)
 
-    def check_operator_may_change_domain(self, operator: OperatorId, who: str) -> Operator:
+    def require_approver_or_submitter(self, operator: OperatorId, who: str) -> Operator:
         """Return the operator if it may approve or deliver domain changes; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.

@@ -78,7 +78,7 @@ def build_next_state(
     )
 
 
-def update_digests_of_wrapped_material(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
+def build_material_digest_fields(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
     """Return the metadata fields to update after a key's material has been re-encrypted.
 
     The metadata stores the SHA-256 of each version's encrypted material. ``tokens`` is the newly encrypted material.

@@ -129,7 +129,7 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
                 version.number,
                 version.material_id,
                 version.token,
-                _check_domain_keys_were_dropped(progress, version.number),
+                _get_dropped_domain_keys(progress, version.number),
             )
             for version in metadata.all_versions
         ),
@@ -171,7 +171,7 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Shred
     return body
 
 
-def _check_domain_keys_were_dropped(progress: ShreddingProgress, version: int) -> tuple[DroppedDomainKey, ...]:
+def _get_dropped_domain_keys(progress: ShreddingProgress, version: int) -> tuple[DroppedDomainKey, ...]:
     domain_keys = progress.domain_keys_to_drop[version]
     dropped = tuple(domain_key for domain_key in domain_keys if isinstance(domain_key, DroppedDomainKey))
     if dropped != domain_keys:

@@ -25,7 +25,7 @@ def get_object_that_must_exist(request: ObjectRequest) -> ObjectName | None:
     return request.target if request.target.key and request.operation.name not in _WRITING_OPERATIONS else None
 
 
-def list_permissions_needed_for_no_such_key(request: ObjectRequest, name: ObjectName) -> list[RequiredS3Permission]:
+def list_permissions_that_reveal_absence(request: ObjectRequest, name: ObjectName) -> list[RequiredS3Permission]:
     """Return the permissions that let a caller learn that this object does not exist; any one is sufficient."""
     actions = ("s3:ListBucket", "s3:ListBucketVersions") if name.version else ("s3:ListBucket",)
     return [RequiredS3Permission(action, ObjectName(name.bucket, ""), request.source is not None) for action in actions]

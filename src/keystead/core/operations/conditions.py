@@ -271,7 +271,7 @@ def get_primary_region_conditions(inputs: ConditionInputs[shapes.UpdatePrimaryRe
 def get_create_grant_conditions(inputs: ConditionInputs[shapes.CreateGrantRequest]) -> ConditionKeys:
     """Return the condition keys of CreateGrant."""
     request = inputs.request
-    values: ConditionKeys = {"kms:grantoperations": tuple(request.operations)} | get_conditions_for_all_grants()
+    values: ConditionKeys = {"kms:grantoperations": tuple(request.operations)} | get_aws_resource_condition_for_grant()
     if request.grantee_principal is not None:
         values["kms:granteeprincipal"] = request.grantee_principal
     if request.retiring_principal is not None:
@@ -286,10 +286,10 @@ def get_create_grant_conditions(inputs: ConditionInputs[shapes.CreateGrantReques
 
 def get_grant_management_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
     """Return the condition keys, with their values, that policies can test in ListGrants and RevokeGrant."""
-    return get_conditions_for_all_grants()
+    return get_aws_resource_condition_for_grant()
 
 
-def get_conditions_for_all_grants() -> ConditionKeys:
+def get_aws_resource_condition_for_grant() -> ConditionKeys:
     """Return ``kms:GrantIsForAWSResource``, which is always false because no AWS service calls Keystead."""
     return {"kms:grantisforawsresource": format_boolean(value=False)}
 

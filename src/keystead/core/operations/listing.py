@@ -116,7 +116,7 @@ def select_keys_with_retirable_grants(
     return RetirableGrantsPage(region, normalize_grant_principal(principal), start, MAX_KEYS_TO_SCAN_FOR_GRANTS)
 
 
-def get_permissions_needed_to_list_grants(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
+def get_permissions_for_retirable_grants(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
     """Return the required permission, whose resource is the retiring principal. Only identity policies apply."""
     return (RequiredPermission(f"kms:{_LIST_RETIRABLE_GRANTS}", resource=request.retiring_principal or "*"),)
 

@@ -727,7 +727,7 @@ _OPERATION_DEFINITIONS: Final = (
     Operation(
         name="ListRetirableGrants",
         lookup=listing.select_keys_with_retirable_grants,
-        permissions=listing.get_permissions_needed_to_list_grants,
+        permissions=listing.get_permissions_for_retirable_grants,
         handler=listing.list_retirable_grants,
         effect="reading",
         states=None,

@@ -187,7 +187,7 @@ class AuthenticationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="y
     """The region whose modules can verify the proof."""
 
 
-class RequestDenial(msgspec.Struct, frozen=True, array_like=True, tag="n"):
+class RequestFailure(msgspec.Struct, frozen=True, array_like=True, tag="n"):
     """The verdict for a request that is rejected or cannot be authenticated now, with the error for the client."""
 
     code: str
@@ -202,7 +202,7 @@ class AuthenticationResultBatch(msgspec.Struct, frozen=True, array_like=True, ta
     """For each region, the key of the authentication service's session with that region's modules, encrypted so that
     only they can read it. They need it to verify the proofs. Empty if there is no session.
     """
-    verdicts: tuple[AuthenticationSuccess | S3AuthorizationSuccess | RequestDenial, ...]
+    verdicts: tuple[AuthenticationSuccess | S3AuthorizationSuccess | RequestFailure, ...]
 
 
 class IdentityStoreKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):

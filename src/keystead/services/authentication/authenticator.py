@@ -15,7 +15,7 @@ from keystead.core.protocols.authentication import (
     AuthenticationRequest,
     AuthenticationSuccess,
     KmipRequest,
-    RequestDenial,
+    RequestFailure,
 )
 from keystead.core.protocols.aws_json.kmip import KMIP_OPERATIONS
 from keystead.core.protocols.aws_json.model import OPERATIONS_WITH_DEFAULT_KEY, get_operation_name
@@ -52,7 +52,7 @@ _MAX_CACHED_CLAIMS: Final = 1_024
 _MAX_USER_AGENT_BYTES: Final = 512
 _MAX_CLOCK_SKEW_MS: Final = 300_000
 """How far the clock of the host that created a session may be ahead; the same as for request signatures."""
-MODULES_UNREACHABLE_ERROR: Final = RequestDenial(
+MODULES_UNREACHABLE_ERROR: Final = RequestFailure(
     "DependencyTimeoutException", "The system timed out while trying to fulfill the request."
 )
 """The response to every request while no security module of the request's region can be reached."""
@@ -169,7 +169,7 @@ class Authenticator:
         audience: OperatorId,
         mac_keys: Mapping[str, AuthenticationProofKey],
         now: int,
-    ) -> AuthenticationSuccess | RequestDenial:
+    ) -> AuthenticationSuccess | RequestFailure:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
         ``audience`` is the id of the front end that sent the request. Security modules accept the MAC only from that
@@ -187,7 +187,7 @@ class Authenticator:
                     replace(decode_caller_claims(shared_claims), existing_principals=existing)
                 )
         except ServiceError as error:
-            return RequestDenial(error.code, error.message)
+            return RequestFailure(error.code, error.message)
         authorization = claim.template.authorization
         self.last_uses.record(
             credential.access_key_id, credential.session, authorization.service, authorization.region, now
@@ -209,7 +209,7 @@ class Authenticator:
 
     def authenticate_kmip_client(
         self, request: KmipRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
-    ) -> AuthenticationSuccess | RequestDenial:
+    ) -> AuthenticationSuccess | RequestFailure:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
         The proof is for the security modules. ``audience`` is the id of the KMIP service that sent the request. Only
@@ -218,10 +218,10 @@ class Authenticator:
         user's KMIP objects.
         """
         if request.action not in KMIP_OPERATIONS:
-            return RequestDenial("UnknownOperationException", None)
+            return RequestFailure("UnknownOperationException", None)
         holder = self.credentials.find_certificate_holder(request.fingerprint, now)
         if holder is None:
-            return RequestDenial("UnrecognizedClientException", "The certificate is not registered, or has expired.")
+            return RequestFailure("UnrecognizedClientException", "The certificate is not registered, or has expired.")
         mac_key = mac_keys.get(request.region)
         if mac_key is None:
             return MODULES_UNREACHABLE_ERROR

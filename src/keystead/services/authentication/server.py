@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Randomness
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import RequestDenial
+from keystead.core.protocols.authentication import RequestFailure
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.proof import AuthenticationProofIssuer, derive_authentication_mac_key
 from keystead.errors import NotPermitted, Refusal, SessionError, UnknownOperator
@@ -320,4 +320,4 @@ def _get_permission_required_for_batch(batch: authentication.RequestBatch) -> Pe
 
 
 def _get_metric_label_for_result(verdict: object) -> str:
-    return verdict.code if isinstance(verdict, RequestDenial) else AUTHENTIC_VERDICT
+    return verdict.code if isinstance(verdict, RequestFailure) else AUTHENTIC_VERDICT

@@ -40,7 +40,7 @@ from keystead.core.policy.request import EvaluationRequest, get_principal_condit
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import (
     AuthenticatedKmsRequest,
-    RequestDenial,
+    RequestFailure,
     S3AuthorizationSuccess,
     StorageRequest,
 )
@@ -140,13 +140,13 @@ class StorageAuthorizer:
 
     def authorize(
         self, request: StorageRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
-    ) -> S3AuthorizationSuccess | RequestDenial:
+    ) -> S3AuthorizationSuccess | RequestFailure:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
         The proofs let a storage service make the KMS requests that the S3 request needs. They are valid only for the
         service whose id is ``audience``. The other arguments are as in ``Authenticator.authenticate``.
         """
-        verdict: S3AuthorizationSuccess | RequestDenial
+        verdict: S3AuthorizationSuccess | RequestFailure
         try:
             verified = self._verify_and_authorize(request, now)
             mac_key = mac_keys.get(verified.region)
@@ -156,12 +156,12 @@ class StorageAuthorizer:
                 else self._build_allow_response(verified, audience, mac_key)
             )
         except ServiceError as error:
-            verdict = RequestDenial(error.code, error.message)
+            verdict = RequestFailure(error.code, error.message)
         except (SealError, FormatError):
-            verdict = RequestDenial("InternalError", "The record of the bucket is damaged.")
+            verdict = RequestFailure("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
-            verdict = RequestDenial("InternalError", "We encountered an internal error. Please try again.")
-        self.verdict_counts[verdict.code if isinstance(verdict, RequestDenial) else AUTHENTIC_VERDICT] += 1
+            verdict = RequestFailure("InternalError", "We encountered an internal error. Please try again.")
+        self.verdict_counts[verdict.code if isinstance(verdict, RequestFailure) else AUTHENTIC_VERDICT] += 1
         return verdict
 
     def _verify_and_authorize(self, request: StorageRequest, now: int) -> _VerifiedRequest:
@@ -247,7 +247,7 @@ class StorageAuthorizer:
         decide = self._make_permission_evaluator(verified)
         # A caller who may list with the object's name as the prefix could find out anyway.
         with_prefix: list[dict[str, ConditionValue]] = [{conditions.CONDITION_KEY_BY_PARAMETER["prefix"]: name.key}]
-        accesses = missing_objects.list_permissions_needed_for_no_such_key(verified.parsed, name)
+        accesses = missing_objects.list_permissions_that_reveal_absence(verified.parsed, name)
         return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
 
     def _make_permission_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
@@ -343,7 +343,7 @@ class StorageAuthorizer:
             verified.region,
             tuple(
                 [
-                    self._authenticate_kms_request(shared_claims, key_request, mac_key, verified.now)
+                    self._issue_proof_for_kms_request(shared_claims, key_request, mac_key, verified.now)
                     for shared_claims, key_request in needed
                 ]
             ),
@@ -353,7 +353,7 @@ class StorageAuthorizer:
             content,
         )
 
-    def _authenticate_kms_request(
+    def _issue_proof_for_kms_request(
         self,
         shared_claims: CallerClaims,
         request: key_requests.KmsApiRequest,

@@ -20,7 +20,7 @@ _PER_SUBJECT_QUOTA_NAME: Final = "subject"
 _PER_ISSUER_QUOTA_NAME: Final = "issuer"
 """The limit per issuer keeps strangers, who can create many subjects at a public issuer, from filling the disk."""
 _MAX_AUDIT_RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_ISSUER_QUOTA_NAME: 1 / 10}
-_RATE_LIMIT_WINDOW_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
+_BURST_ALLOWANCE_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
 """How many seconds of unused quota can accumulate for a burst of audit records."""
 _MAX_DETAIL_CHARACTERS: Final = 256
 
@@ -33,7 +33,7 @@ class TokenRejectionRecorder:
         self._trail = trail
         self._latest_ms = 0
         self._limiter = RequestLimiter(
-            _MAX_AUDIT_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _RATE_LIMIT_WINDOW_SECONDS
+            _MAX_AUDIT_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _BURST_ALLOWANCE_SECONDS
         )
 
     async def record(self, event: IdentityAuditEvent, role: str, rejection: RejectedToken, now: int) -> None:

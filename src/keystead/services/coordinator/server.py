@@ -42,7 +42,7 @@ class RequestHandler:
     async def handle(self, request: coordination.Request) -> coordination.Response:
         """Return the response to a request. Raises Refusal if the request is rejected, or RepositoryError."""
         if isinstance(request, coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest):
-            return await self._get_or_raise_data_format_level(request)
+            return await self._get_or_increase_format_level(request)
         if self._levels is not None and isinstance(
             request, coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
         ):
@@ -68,7 +68,7 @@ class RequestHandler:
             case _:
                 return self.build_domain_status()
 
-    async def _get_or_raise_data_format_level(
+    async def _get_or_increase_format_level(
         self, request: coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest
     ) -> coordination.FormatLevelStatus:
         if self._levels is None:

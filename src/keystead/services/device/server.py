@@ -88,7 +88,7 @@ class DeviceConnection(ChannelHandler):
         """Close a key handle. A domain or customer key is removed from the HSM; a root secret stays."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
-            self._token.destroy_unwrapped_key(closed.key)
+            self._token.destroy_session_key(closed.key)
         return device.SuccessResponse()
 
     def read_public_key(self, _: device.ReadPublicKeyRequest) -> device.ReadPublicKeyResponse:
@@ -107,7 +107,7 @@ class DeviceConnection(ChannelHandler):
         try:
             wrapped = self._token.wrap(key, self._token.get_public_key())
         except Exception:
-            self._token.destroy_unwrapped_key(key)
+            self._token.destroy_session_key(key)
             raise
         return device.GenerateKeyResponse(self._register_key(key, is_shared=True).key, wrapped)
 

@@ -156,7 +156,7 @@ class Pkcs11Token:
     def unwrap(self, wrapped: bytes, name: str) -> KeyObject:
         """Unwrap a key that was wrapped for this device; raises SealError.
 
-        The key stays in the device until ``destroy_unwrapped_key`` is called.
+        The key stays in the device until ``destroy_session_key`` is called.
         """
 
         def unwrap(session: Session) -> KeyObject:
@@ -186,7 +186,7 @@ class Pkcs11Token:
         return self._run(unwrap)
 
     def generate(self, name: str) -> KeyObject:
-        """Generate a key in the HSM. It stays there until ``destroy_unwrapped_key`` is called."""
+        """Generate a key in the HSM. It stays there until ``destroy_session_key`` is called."""
         return self._run(lambda session: _generate_secret(session, name, _SHARED_KEY_TEMPLATE, store=False))
 
     def wrap(self, key: KeyObject, modulus: bytes) -> bytes:
@@ -210,7 +210,7 @@ class Pkcs11Token:
 
         return self._run(wrap)
 
-    def destroy_unwrapped_key(self, key: KeyObject) -> None:
+    def destroy_session_key(self, key: KeyObject) -> None:
         """Remove a key that ``unwrap`` or ``generate`` returned from the HSM. Its wrapped copies are not affected."""
         with suppress(DeviceUnavailable, OperatorError, PeerUnavailable):  # the key ended with the session
             self._run(lambda _: key.destroy())

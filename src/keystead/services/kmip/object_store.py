@@ -33,7 +33,7 @@ ResponseT = TypeVar("ResponseT", bound=Shape)
 
 MAX_WAIT_PER_REQUEST_SECONDS: Final = 10.0
 """How long a call may wait for its quota and for retries. Its authentication stays valid for much longer."""
-_RATE_LIMIT_WINDOW_SECONDS: Final = 1.0
+_BURST_ALLOWANCE_SECONDS: Final = 1.0
 """Like all quotas, those of KMIP allow one second's worth of requests at once."""
 _TRANSIENT_ERROR_CODES: Final = frozenset({"DependencyTimeoutException", "ThrottlingException"})
 _NOT_FOUND_MESSAGE: Final = "The object does not exist."
@@ -66,7 +66,7 @@ class BlockingRateLimiter:
         """
         interval = 1 / self._rates[quota]
         booked_until = max(self._booked_until.get((account, quota), now), now) + interval
-        delay = max(0.0, booked_until - max(_RATE_LIMIT_WINDOW_SECONDS, interval) - now)
+        delay = max(0.0, booked_until - max(_BURST_ALLOWANCE_SECONDS, interval) - now)
         if delay and now + delay > deadline:
             return None
         self._booked_until[account, quota] = booked_until

@@ -83,7 +83,7 @@ class DomainVersionSynchronizer:
         except (Refusal, OSError) as error:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=f"{type(error).__name__}: {error}")
         is_new = self._domain.state.version != self._state.version
-        installing_token = self._documents.pending_domain_token
+        installing_token = self._documents.last_started_domain_token
         if is_new or installing_token != self._installing_token:
             self._state, self._installing_token = self._domain.state, installing_token
             self._on_change(

@@ -10,7 +10,7 @@ import msgspec
 from keystead.core.domain.change_request import DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.next_state import build_next_state, update_digests_of_wrapped_material
+from keystead.core.keys.next_state import build_material_digest_fields, build_next_state
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.protocols.module_session.messages import (
     DamagedKeyPartsResponse,
@@ -87,7 +87,7 @@ def discard_damage_in_key_record(module: SecurityModule, request: DiscardDamage,
     remaining = msgspec.structs.replace(
         key.metadata, **remove_material(key.metadata, damaged, module.vault.newest_domain_key)
     )
-    fields = update_digests_of_wrapped_material(remaining, examined.rewrapped)
+    fields = build_material_digest_fields(remaining, examined.rewrapped)
     module.event_log.log(
         "damage discarded", key=key.metadata.key_id, account=key.metadata.account, versions=" ".join(map(str, damaged))
     )

@@ -116,7 +116,7 @@ def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
-    operator = current.state.check_operator_may_change_domain(OperatorId(request.operator), "the caller")
+    operator = current.state.require_approver_or_submitter(OperatorId(request.operator), "the caller")
     verify_sshsig(operator.public_key, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
     # A receipt must not claim destruction while another module still holds a root secret that decrypts an old copy of
     # this module's file.

@@ -44,7 +44,7 @@ from keystead.services.storage.responses import (
     convert_etags_for_object_store,
     to_client_error,
 )
-from keystead.services.storage.stored_objects import AuthorizingObjectReader
+from keystead.services.storage.stored_objects import ExistenceHidingObjectReader
 from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.ttl_cache import TtlCache
 from keystead.services.storage.uploads import MultipartUploadHandler
@@ -79,7 +79,7 @@ class StorageApplication:
         cache = TtlCache(store, clock)
         records, amendments = BucketRecordStore(store, cache), MetadataUpdateStore(store, cache, level)
         key_provider = DataKeyProvider(authorization, keys, records)
-        reader = AuthorizingObjectReader(store, key_provider, amendments, randomness)
+        reader = ExistenceHidingObjectReader(store, key_provider, amendments, randomness)
         changes = ObjectMetadataHandler(store, key_provider, reader, amendments, clock)
         transfers = TransferLimiter(clock)
         components = (store, key_provider, reader, changes, amendments, transfers, randomness)

@@ -305,7 +305,7 @@ class ObjectReader:
             return await read_body(response)
 
 
-class AuthorizingObjectReader(ObjectReader):
+class ExistenceHidingObjectReader(ObjectReader):
     """Finds objects on behalf of clients, and builds the encryption headers of new ones. Owned by one event loop."""
 
     def __init__(

@@ -43,7 +43,7 @@ from keystead.services.storage.responses import (
     extract_object_headers,
     to_xml_timestamp,
 )
-from keystead.services.storage.stored_objects import AuthorizingObjectReader, build_object_path, retry_on_conflict
+from keystead.services.storage.stored_objects import ExistenceHidingObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload_path_and_id
 from keystead.services.storage.writes import (
@@ -80,7 +80,7 @@ class MultipartUploadHandler:
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: AuthorizingObjectReader,
+        reader: ExistenceHidingObjectReader,
         transfers: TransferLimiter,
         randomness: Randomness,
     ) -> None:

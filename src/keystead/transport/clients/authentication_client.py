@@ -30,7 +30,7 @@ from keystead.core.protocols.authentication import (
     ChallengeResponse,
     KmipRequest,
     RequestBatch,
-    RequestDenial,
+    RequestFailure,
     S3AuthorizationSuccess,
     StorageRequest,
     decode_message_to_front_end,
@@ -366,7 +366,7 @@ def _fail_request(pending: _PendingRequest) -> None:
 
 
 def _convert_verdict(
-    verdict: AuthenticationSuccess | S3AuthorizationSuccess | RequestDenial, vouchers: tuple[bytes, ...]
+    verdict: AuthenticationSuccess | S3AuthorizationSuccess | RequestFailure, vouchers: tuple[bytes, ...]
 ) -> AuthenticatedRequest | AuthorizedStorageRequest | ServiceError:
     if isinstance(verdict, AuthenticationSuccess):
         return AuthenticatedRequest(verdict.proof, vouchers[verdict.voucher], verdict.account, verdict.region)

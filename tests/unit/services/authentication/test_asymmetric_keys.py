@@ -11,7 +11,7 @@ from botocore.crt.auth import CrtSigV4AsymAuth
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, add_access_key
-from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestDenial
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestFailure
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
@@ -62,13 +62,13 @@ def make_signed_request(
 
 def authenticate_request(
     credentials: CredentialStore, request: AuthenticationRequest, now: int
-) -> AuthenticationSuccess | RequestDenial:
+) -> AuthenticationSuccess | RequestFailure:
     """Return the verdict on a request."""
     voucher = AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 0)
     verdict = Authenticator(credentials, frozenset({REGION}), SystemRandomness()).authenticate(
         request, FRONT_END, {REGION: voucher}, now
     )
-    assert isinstance(verdict, AuthenticationSuccess | RequestDenial)
+    assert isinstance(verdict, AuthenticationSuccess | RequestFailure)
     return verdict
 
 
@@ -103,7 +103,7 @@ def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> Non
 def test_a_signature_is_for_one_region(credentials: CredentialStore, region: str) -> None:
     """Whoever receives it could use it in others."""
     verdict = authenticate_request(credentials, *make_signed_request(ASYMMETRIC_CREDENTIALS, region=region))
-    assert isinstance(verdict, RequestDenial)
+    assert isinstance(verdict, RequestFailure)
     assert "AWS_SIGV4A_SIGNING_REGION_SET" in str(verdict.message)
 
 
@@ -112,7 +112,7 @@ def test_an_altered_request_is_not_authentic(credentials: CredentialStore) -> No
     values = tuple([value.replace(b"DescribeKey", b"DisableKey") for value in request.values])
     for altered in (replace(request, values=values), replace(request, body_digest=bytes(32))):
         verdict = authenticate_request(credentials, altered, now)
-        assert isinstance(verdict, RequestDenial)
+        assert isinstance(verdict, RequestFailure)
         assert verdict.code == "InvalidSignatureException"
 
 
@@ -123,7 +123,7 @@ def test_an_asymmetric_key_has_no_shared_secret(credentials: CredentialStore) ->
             credentials,
             *make_signed_request(Credentials(ASYMMETRIC_CREDENTIALS.access_key, secret), botocore.auth.SigV4Auth),
         )
-        assert verdict == RequestDenial(
+        assert verdict == RequestFailure(
             "InvalidSignatureException", "This access key signs with AWS Signature Version 4A, not 4."
         )
     found = credentials.find(ASYMMETRIC_CREDENTIALS.access_key, None)
@@ -138,6 +138,6 @@ def test_an_ordinary_key_has_no_public_key(credentials: CredentialStore) -> None
     verdict = authenticate_request(
         credentials, *make_signed_request(Credentials(ordinary.id, ordinary.secret.decode()))
     )
-    assert verdict == RequestDenial(
+    assert verdict == RequestFailure(
         "InvalidSignatureException", "This access key signs with AWS Signature Version 4, not 4A."
     )

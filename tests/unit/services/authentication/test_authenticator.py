@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, add_access_key, find_identity, put_identity, remove_identity
 from keystead.core.identities.session import StsSession
-from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestDenial
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestFailure
 from keystead.core.protocols.proof import (
     CONNECTION_CONDITION_KEYS,
     AuthenticationProofIssuer,
@@ -183,9 +183,9 @@ def test_no_two_proofs_have_the_same_id() -> None:
     assert len(ids) == 600
 
 
-def get_error_code(verdict: AuthenticationSuccess | RequestDenial) -> str:
+def get_error_code(verdict: AuthenticationSuccess | RequestFailure) -> str:
     """Return the error's name of a denial."""
-    assert isinstance(verdict, RequestDenial)
+    assert isinstance(verdict, RequestFailure)
     return verdict.code
 
 
@@ -283,14 +283,14 @@ def make_session_credentials(store: CredentialStore, arn: str, issued: int, **me
 
 def authenticate_with(
     store: CredentialStore, credentials: Credentials, late: int = 0
-) -> AuthenticationSuccess | RequestDenial:
+) -> AuthenticationSuccess | RequestFailure:
     """Return what becomes of a request that is signed with them, and judged so many milliseconds later."""
     request, now = make_signed_request(credentials)
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
     return authenticator.authenticate(request, FRONT_END, make_proof_keys(), now + late)
 
 
-def get_claims(verdict: AuthenticationSuccess | RequestDenial) -> Claims:
+def get_claims(verdict: AuthenticationSuccess | RequestFailure) -> Claims:
     """Return what an authentic request's proof says."""
     assert isinstance(verdict, AuthenticationSuccess), verdict
     return read_unverified_claims(verdict.proof)

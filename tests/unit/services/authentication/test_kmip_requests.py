@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import AuthenticationSuccess, KmipRequest, RequestDenial
+from keystead.core.protocols.authentication import AuthenticationSuccess, KmipRequest, RequestFailure
 from keystead.core.protocols.aws_json.kmip import GET_KMIP_OBJECT_OPERATION
 from keystead.core.protocols.proof import AuthenticationProofIssuer, read_unverified_claims
 from keystead.identifiers import AccountId, OperatorId, PrincipalArn, Region
@@ -20,7 +20,7 @@ REGION, FINGERPRINT, AUDIENCE = Region("eu-central-1"), bytes(range(32)), Operat
 HOLDER = AccessKeyHolder(PrincipalArn("arn:aws:iam::111122223333:user/nas"), AccountId("111122223333"), None, {}, ())
 
 
-def authenticate(fingerprint: bytes, action: str) -> AuthenticationSuccess | RequestDenial:
+def authenticate(fingerprint: bytes, action: str) -> AuthenticationSuccess | RequestFailure:
     """Return the verdict of a service that knows one certificate."""
     credentials: Any = SimpleNamespace(find_certificate_holder=lambda given, _: {FINGERPRINT: HOLDER}.get(given))
     authenticator = Authenticator(credentials, frozenset({REGION}), SeededRandomness(1, "a"))
@@ -51,7 +51,7 @@ def test_the_proof_for_a_certificate_is_marked() -> None:
 def test_other_certificates_and_operations_get_no_proof(fingerprint: bytes, action: str, code: str) -> None:
     """Modules would refuse the operations too."""
     verdict = authenticate(fingerprint, action)
-    assert isinstance(verdict, RequestDenial)
+    assert isinstance(verdict, RequestFailure)
     assert verdict.code == code
 
 

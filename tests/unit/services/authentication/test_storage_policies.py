@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, put_identity
 from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET
-from keystead.core.protocols.authentication import RequestDenial, S3AuthorizationSuccess
+from keystead.core.protocols.authentication import RequestFailure, S3AuthorizationSuccess
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, make_policy
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
@@ -39,7 +39,7 @@ def test_a_service_control_policy_can_keep_root_from_the_bucket_policy(service: 
     assert service.expect_denied(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
 
 
-def put_policy(service: Service, **statement: object) -> S3AuthorizationSuccess | RequestDenial:
+def put_policy(service: Service, **statement: object) -> S3AuthorizationSuccess | RequestFailure:
     """Return the verdict on a new bucket policy of one statement."""
     body = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Principal": "*"} | statement}
     return service.authorize("PUT", "/bucket?policy=", body=json.dumps(body).encode())
@@ -48,8 +48,8 @@ def put_policy(service: Service, **statement: object) -> S3AuthorizationSuccess 
 @pytest.mark.parametrize(
     ("action", "resource", "verdict"),
     [
-        ("s3:DeleteObject", "arn:aws:s3:::bucket", RequestDenial),
-        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", RequestDenial),
+        ("s3:DeleteObject", "arn:aws:s3:::bucket", RequestFailure),
+        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", RequestFailure),
         (["s3:DeleteBucket", "s3:DeleteObject"], "arn:aws:s3:::bucket/*", S3AuthorizationSuccess),
         ("s3:DeleteObject", "arn:aws:s3:::bucket*", S3AuthorizationSuccess),
         ("s3:PutBucketWebsite", "arn:aws:s3:::bucket", S3AuthorizationSuccess),

@@ -16,7 +16,7 @@ from keystead.core.identities.principals import Identity, add_access_key, put_id
 from keystead.core.objects.buckets import decrypt_bucket_record
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.documents import encode_document
-from keystead.core.protocols.authentication import RequestDenial, S3AuthorizationSuccess, StorageRequest
+from keystead.core.protocols.authentication import RequestFailure, S3AuthorizationSuccess, StorageRequest
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.s3 import SignedChunks, extract_expected_region
@@ -110,7 +110,7 @@ class Service:
     def expect_denied(self, *asked, **found):
         """Return the code of a verdict that refuses the request."""
         verdict = self.authorize(*asked, **found)
-        assert isinstance(verdict, RequestDenial), verdict
+        assert isinstance(verdict, RequestFailure), verdict
         return verdict.code
 
 
@@ -556,7 +556,7 @@ def test_parts_have_the_access_control_list_of_their_upload(service):
 
 def test_parts_must_use_the_kms_key_that_a_policy_requires(service):
     """Whoever began the upload."""
-    for key, verdict in ((DATA_KEY.key_arn, S3AuthorizationSuccess), (f"{DATA_KEY.key_arn[:-1]}0", RequestDenial)):
+    for key, verdict in ((DATA_KEY.key_arn, S3AuthorizationSuccess), (f"{DATA_KEY.key_arn[:-1]}0", RequestFailure)):
         record = make_record_with_deny_policy(
             service, {"StringNotEquals": {f"{ENCRYPTION_CONDITION_KEY}-aws-kms-key-id": key}}
         )
@@ -565,7 +565,7 @@ def test_parts_must_use_the_kms_key_that_a_policy_requires(service):
 
 def test_policies_may_demand_tls(service):
     """By its oldest version that the service accepts."""
-    for version, verdict in (("1.2", S3AuthorizationSuccess), ("1.3", RequestDenial)):
+    for version, verdict in (("1.2", S3AuthorizationSuccess), ("1.3", RequestFailure)):
         record = make_record_with_deny_policy(service, {"NumericLessThan": {"s3:TlsVersion": version}})
         assert isinstance(service.authorize("PUT", "/bucket/a", record=record), verdict)
 
@@ -603,6 +603,6 @@ def test_the_resources_of_a_bucket_policy_must_match_its_bucket(service, resourc
     """A wildcard may cover others too, for which it means nothing."""
     body = json.dumps(make_policy("s3:*", resource, "Deny", Principal="*")).encode()
     verdict = service.authorize("PUT", "/bucket?policy=", body=body)
-    assert isinstance(verdict, S3AuthorizationSuccess if is_accepted else RequestDenial)
+    assert isinstance(verdict, S3AuthorizationSuccess if is_accepted else RequestFailure)
     if is_accepted and resource != "arn:aws:s3:::bucket":
         assert service.expect_denied("GET", "/bucket/a/1", record=verdict.record) == "AccessDenied"

@@ -10,7 +10,7 @@ import pytest
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.metadata import KeyMetadata, Suspension, decode_metadata, encode_metadata
-from keystead.core.keys.next_state import update_digests_of_wrapped_material
+from keystead.core.keys.next_state import build_material_digest_fields
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, apply_key_change
 from keystead.core.protocols.aws_json.extension import (
     DESCRIBE_SUSPENSION_OPERATION,
@@ -110,7 +110,7 @@ class SuspensionScenario(CopiedDomain):
         """Return a record whose metadata record names these tokens, which no module would write."""
         vault = self.domain.hosts[0].module.vault
         metadata = decode_metadata(vault.decrypt_metadata(record.head))
-        named = update_digests_of_wrapped_material(
+        named = build_material_digest_fields(
             metadata,
             tuple([KeyTokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()]),
         )

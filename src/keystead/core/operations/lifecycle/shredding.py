@@ -42,10 +42,10 @@ def shred_key(
     response = extension.ShredKeyResponse(
         key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=to_api_timestamp(marked)
     )
-    return OperationResult(response, None if key.metadata.shredded else mark_key_for_shredding(context, key, marked))
+    return OperationResult(response, None if key.metadata.shredded else build_change_to_shred_key(context, key, marked))
 
 
-def mark_key_for_shredding(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
+def build_change_to_shred_key(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
     change = build_key_change(
         context,

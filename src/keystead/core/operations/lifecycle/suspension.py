@@ -16,7 +16,7 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     Suspension,
 )
-from keystead.core.keys.next_state import update_digests_of_wrapped_material
+from keystead.core.keys.next_state import build_material_digest_fields
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import compute_progress_of_suspending_key, require_suspendable
 from keystead.core.keys.states import get_effective_state
@@ -54,7 +54,7 @@ def suspend_key(
         key,
         tokens=locked.tokens,
         suspended=suspended,
-        **update_digests_of_wrapped_material(key.metadata, locked.tokens),
+        **build_material_digest_fields(key.metadata, locked.tokens),
     )
     return OperationResult(
         _build_suspend_response(context, replace(key.metadata, suspended=suspended), suspended),
@@ -93,7 +93,7 @@ def hand_over_key_to_owner(
             context.now, sha256(sealed_key), MARKER_MATERIAL_SENT_TO_OWNER, context.vault.newest_domain_key
         )
         change = build_key_change(
-            context, key, tokens=tokens, suspended=suspended, **update_digests_of_wrapped_material(key.metadata, tokens)
+            context, key, tokens=tokens, suspended=suspended, **build_material_digest_fields(key.metadata, tokens)
         )
     response = extension.HandOverKeyResponse(
         key_id=key.metadata.arn,
@@ -129,7 +129,7 @@ def confirm_owner_has_key_material(
     if suspended.lock == MARKER_MATERIAL_SENT_TO_OWNER:
         tokens = context.vault.key_handover_service.discard_material_sent_to_owner(key)
         suspended = replace(suspended, lock=MARKER_OWNER_HAS_ONLY_COPY, domain_key=context.vault.newest_domain_key)
-        fields = update_digests_of_wrapped_material(key.metadata, tokens)
+        fields = build_material_digest_fields(key.metadata, tokens)
         change = KeyTransaction((build_key_change(context, key, tokens=tokens, suspended=suspended, **fields),))
     return OperationResult(
         _build_suspend_response(context, replace(key.metadata, suspended=suspended), suspended), change
@@ -159,7 +159,7 @@ def reinstate_key(
                     "with your private key"
                 ) from None
     change = build_key_change(
-        context, key, tokens=tokens, suspended=None, **update_digests_of_wrapped_material(key.metadata, tokens)
+        context, key, tokens=tokens, suspended=None, **build_material_digest_fields(key.metadata, tokens)
     )
     return OperationResult(
         extension.ReinstateKeyResponse(key_id=key.metadata.arn, key_state=key.metadata.state), KeyTransaction((change,))

@@ -106,7 +106,7 @@ class RotationCommandHandler:
 
     def _verify_rotation_command(self, request: coordination.SignedRotationCommand) -> coordination.RotationCommand:
         state, _ = self._ledger.newest
-        operator = state.check_operator_may_change_domain(OperatorId(request.operator), "the signer of the order")
+        operator = state.require_approver_or_submitter(OperatorId(request.operator), "the signer of the order")
         order = coordination.verify_rotation_command(request, operator.public_key)
         if order.domain != state.domain:
             raise WrongDomain("the rotation command is for another domain")

@@ -195,7 +195,7 @@ class Coordinator:
             )
             if requested.successor != entry.position.hash:
                 raise InstallationDenied("the request cancels a different domain change than the one in progress")
-            if entry.installed or (entry.have_all_members_promised_to_install and requested.lost):
+            if entry.installed or (entry.have_required_members_promised and requested.lost):
                 raise InstallationDenied(
                     "the domain change cannot be abandoned, because a security module may already have installed it"
                 )
@@ -352,7 +352,7 @@ class Coordinator:
 
     async def _finish_abandoning_domain_token(self, entry: DomainTokenInstallation) -> None:
         # No member has these keys or ever will, so the repository must reject records under them.
-        for key in entry.added_keys if entry.have_all_members_promised_to_install else ():
+        for key in entry.added_keys if entry.have_required_members_promised else ():
             await self._fence.block_writes(key)
         await self._repository.mark_abandoned(entry.position.hash)
         self._documents.remove_pending_token()

@@ -119,7 +119,7 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
             raise PromiseMissing("a member sent the promise of another member")
 
     @property
-    def have_all_members_promised_to_install(self) -> bool:
+    def have_required_members_promised(self) -> bool:
         """Whether all required members have promised to install the token, so that a module could have installed it."""
         return self.members_that_must_promise_to_install <= self.promises.keys()
 
@@ -161,13 +161,9 @@ class DomainTokenInstallation(msgspec.Struct, kw_only=True):
         """Return the event that moves this token's installation to its next stage; None if it must wait for modules."""
         if self.stage is TokenInstallationStage.SPREADING and self.installed_by_all:
             return TokenInstallationEvent.INSTALLED_BY_ALL
-        if self.stage is TokenInstallationStage.ACCEPTED and self.have_all_members_promised_to_install:
+        if self.stage is TokenInstallationStage.ACCEPTED and self.have_required_members_promised:
             return TokenInstallationEvent.PROMISED_BY_ALL
-        if (
-            self.stage is TokenInstallationStage.ABANDONING
-            and self.installed
-            and self.have_all_members_promised_to_install
-        ):
+        if self.stage is TokenInstallationStage.ABANDONING and self.installed and self.have_required_members_promised:
             return TokenInstallationEvent.FOUND_INSTALLED
         return None
 

@@ -21,7 +21,7 @@ class DomainTokenFileReader(Protocol):
     """The published documents of the domain, unverified."""
 
     @property
-    def pending_domain_token(self) -> bytes | None:
+    def last_started_domain_token(self) -> bytes | None:
         """The domain token that a coordinator most recently began to install on the security modules, or None.
 
         Its installation may since have been completed or cancelled.
@@ -50,7 +50,7 @@ async def rebuild_repository(
     accepted = await repository.list_accepted_domain_tokens()
     known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned_domain_tokens())}
     installed = sum(token.stage is TokenInstallationStage.INSTALLED for token in accepted)
-    begun = documents.pending_domain_token
+    begun = documents.last_started_domain_token
     if documents.read_domain_token(installed + 1) is None and (begun is None or hash_token(begun) in known):
         return
     writer, version = _RepositoryWriter(repository, fence, clock), 1

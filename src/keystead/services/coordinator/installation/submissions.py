@@ -51,7 +51,7 @@ def evaluate_submitted_domain_token(
     SignatureError or FormatError.
     """
     state, _ = ledger.newest
-    submitter = state.check_operator_may_change_domain(OperatorId(request.submitter), "the submitter")
+    submitter = state.require_approver_or_submitter(OperatorId(request.submitter), "the submitter")
     verify_request_to_install_token(request, submitter.public_key)
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(request.token).body)
     position = DomainVersionReference(body.state.version, domain_token.hash_token(request.token))

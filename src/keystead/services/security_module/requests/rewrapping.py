@@ -4,7 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.keys.metadata import encode_metadata
-from keystead.core.keys.next_state import update_digests_of_wrapped_material
+from keystead.core.keys.next_state import build_material_digest_fields
 from keystead.core.keys.record import KeyChange, KeyRecord, KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.rewrapping import (
@@ -78,9 +78,7 @@ class RecordRewrapper:
         metadata = key.metadata
         # The generation stays: the key itself has not changed.
         sealed = self._vault.encrypt_metadata(
-            encode_metadata(
-                replace(metadata, **update_digests_of_wrapped_material(metadata, tokens)) if tokens else metadata
-            )
+            encode_metadata(replace(metadata, **build_material_digest_fields(metadata, tokens)) if tokens else metadata)
         )
         replaces = sha256(key.sealed)
         change = KeyChange(

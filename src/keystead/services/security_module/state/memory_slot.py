@@ -14,9 +14,9 @@ from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.ports import Randomness
 from keystead.errors import NoKeeper
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import ROOT_SECRET_BYTES, SECRET_VERSION_NUMBER_BYTES
+from keystead.services.security_module.state.root_slot import GENERATION_NUMBER_BYTES, ROOT_SECRET_BYTES
 
-_ROOT_SECRET_ENTRY_BYTES: Final = SECRET_VERSION_NUMBER_BYTES + ROOT_SECRET_BYTES
+_ROOT_SECRET_ENTRY_BYTES: Final = GENERATION_NUMBER_BYTES + ROOT_SECRET_BYTES
 _UNKNOWN_SECRETS_REVISION: Final = -1
 
 
@@ -109,10 +109,8 @@ class RootSecretsInMemory:
         for start, generation in zip(
             range(0, len(content), _ROOT_SECRET_ENTRY_BYTES), sorted(self._secrets), strict=True
         ):
-            content.view[start : start + SECRET_VERSION_NUMBER_BYTES] = generation.to_bytes(
-                SECRET_VERSION_NUMBER_BYTES, "big"
-            )
-            content.view[start + SECRET_VERSION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES] = self._secrets[
+            content.view[start : start + GENERATION_NUMBER_BYTES] = generation.to_bytes(GENERATION_NUMBER_BYTES, "big")
+            content.view[start + GENERATION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES] = self._secrets[
                 generation
             ].view
         return content
@@ -123,9 +121,9 @@ class RootSecretsInMemory:
         Does nothing if none of the secrets in ``content`` decrypts the file.
         """
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
-            generation = int.from_bytes(content.view[start : start + SECRET_VERSION_NUMBER_BYTES], "big")
+            generation = int.from_bytes(content.view[start : start + GENERATION_NUMBER_BYTES], "big")
             secret = Secret.from_buffer(
-                content.view[start + SECRET_VERSION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES]
+                content.view[start + GENERATION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES]
             )
             if generation == self._current_generation and not self.can_decrypt_state_file and self._opens_file(secret):
                 self._secrets[generation] = secret

@@ -18,11 +18,11 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import SECRET_VERSION_NUMBER_BYTES, RootSecretStorage
+from keystead.services.security_module.state.root_slot import GENERATION_NUMBER_BYTES, RootSecretStorage
 
 FILE_NAME: Final = "module.sealed"
 _FORMAT_BYTE: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES
+_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_NUMBER_BYTES
 _CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 
 
@@ -144,7 +144,7 @@ class EncryptedStateFile:
             self._destroy(self._stale.pop())
 
     def _write(self, content: Buffer, generation: int, root: LongTermKey) -> None:
-        header = _FORMAT_BYTE + generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big")
+        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_NUMBER_BYTES, "big")
         nonce = self._randomness.generate_bytes(NONCE_BYTES)
         sealed = seal(as_derivation_key(root), DomainSeparationLabel.ROOT_SLOT, nonce, content, header)
         with _translate_write_errors(), mark_durable_write(DurableWriteKind.MODULE_FILE):

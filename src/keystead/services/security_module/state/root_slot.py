@@ -19,11 +19,11 @@ from keystead.primitives.secret import Secret
 from keystead.services.security_module.device import Hsm
 
 ROOT_SECRET_BYTES: Final = 32
-SECRET_VERSION_NUMBER_BYTES: Final = 8
+GENERATION_NUMBER_BYTES: Final = 8
 _FILE_PREFIX: Final = "root-slot"
 _PASSPHRASE_FILE_PREFIX: Final = "passphrase-slot"  # noqa: S105 - not a secret
 _FORMAT_BYTE: Final = b"\x01"
-_PASSPHRASE_FILE_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES + SALT_BYTES
+_PASSPHRASE_FILE_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_NUMBER_BYTES + SALT_BYTES
 _CIPHERTEXT_OFFSET_IN_FILE: Final = _PASSPHRASE_FILE_HEADER_BYTES + NONCE_BYTES
 _PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET_IN_FILE + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
@@ -79,12 +79,12 @@ class RootSecretsInFiles:
         """Return the root secrets by generation number, and finish deleting any file whose deletion was interrupted."""
         found = {}
         for _, content in read_root_secret_files(self._disk, _FILE_PREFIX):
-            if len(content) != SECRET_VERSION_NUMBER_BYTES + ROOT_SECRET_BYTES:
+            if len(content) != GENERATION_NUMBER_BYTES + ROOT_SECRET_BYTES:
                 raise OperatorError(
                     "the file with the module's root secret is damaged", "restore the module's directory from a backup"
                 )
-            found[int.from_bytes(content[:SECRET_VERSION_NUMBER_BYTES], "big")] = Secret.from_buffer(
-                bytearray(content[SECRET_VERSION_NUMBER_BYTES:])
+            found[int.from_bytes(content[:GENERATION_NUMBER_BYTES], "big")] = Secret.from_buffer(
+                bytearray(content[GENERATION_NUMBER_BYTES:])
             )
         return found
 
@@ -94,7 +94,7 @@ class RootSecretsInFiles:
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         self._disk.write(
             get_root_secret_file_name(_FILE_PREFIX, generation),
-            generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big") + bytes(secret.view),
+            generation.to_bytes(GENERATION_NUMBER_BYTES, "big") + bytes(secret.view),
         )
         return secret
 
@@ -152,7 +152,7 @@ class PassphraseProtectedRootSecrets:
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         salt, nonce = self._randomness.generate_bytes(SALT_BYTES), self._randomness.generate_bytes(NONCE_BYTES)
-        header = _FORMAT_BYTE + generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big") + salt
+        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_NUMBER_BYTES, "big") + salt
         with stretch_passphrase(self._passphrase.view, salt) as key:
             sealed = seal(key.view, DomainSeparationLabel.PASSPHRASE_SLOT, nonce, secret.view, header)
         self._disk.write(get_root_secret_file_name(_PASSPHRASE_FILE_PREFIX, generation), header + nonce + sealed)

@@ -422,7 +422,7 @@ class DomainVault:
         return (
             self._hsm_keys.rewrap(key, version)
             if key.metadata.is_in_built_in_key_store
-            else self._reencrypt_material_for_new_version(key, version, version)
+            else self._reencrypt_material_for_version(key, version, version)
         )
 
     def suspend_key(self, key: VerifiedKeyRecord, public_key: bytes) -> vault.SuspendedMaterial:
@@ -463,7 +463,7 @@ class DomainVault:
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a key's pending material as version number ``version``, to rotate the key; raises RecordError."""
-        return self._reencrypt_material_for_new_version(key, PENDING_KEY_VERSION_NUMBER, version)
+        return self._reencrypt_material_for_version(key, PENDING_KEY_VERSION_NUMBER, version)
 
     def _discard_nonces(self) -> None:
         """Discard the pre-generated nonces. Call this before encrypting a newly generated secret.
@@ -483,9 +483,7 @@ class DomainVault:
             self._nonces_per_draw = min(4 * self._nonces_per_draw, _MAX_NONCES_PER_RANDOM_READ)
         return self._nonces.pop()
 
-    def _reencrypt_material_for_new_version(
-        self, key: VerifiedKeyRecord, version: int, new_version: int
-    ) -> KeyTokenChange:
+    def _reencrypt_material_for_version(self, key: VerifiedKeyRecord, version: int, new_version: int) -> KeyTokenChange:
         # Bypass the cache: a rotation reads each token once, and would evict those in use.
         with self.decrypt_material(key, version) as material:
             return self._seal_key_token(key.metadata, new_version, material)
