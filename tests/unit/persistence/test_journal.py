@@ -433,7 +433,7 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(clu
 
     async def follow(host):
         for _ in range(5):
-            await host.keeper.update()
+            await host.keeper.run_maintenance()
 
     async def script(cluster):
         async def run_round():

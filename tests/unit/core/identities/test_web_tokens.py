@@ -105,8 +105,8 @@ def test_a_token_needs_the_right_audience_and_validity_period(changed, code, mes
         (make_signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), "unsupported token type"),
         (make_signed_token(CLAIMS, {**HEADER, "typ": ["JWT"]}), "unsupported token type"),
         (make_signed_token(json.dumps(CLAIMS)[:-1] + ', "sub": "system:admin"}'), "duplicate member names"),
-        (make_signed_token(json.dumps(CLAIMS)[:-1] + ', "a": NaN}'), "not JSON"),
-        (make_signed_token("[" * 9_000), "not JSON"),
+        (make_signed_token(json.dumps(CLAIMS)[:-1] + ', "a": NaN}'), "JSON is malformed"),
+        (make_signed_token("[" * 9_000), "JSON is malformed"),
         (make_signed_token("[]"), "must be JSON objects"),
         (make_signed_token(CLAIMS) + ".", "three parts"),
         (make_signed_token(CLAIMS) + "=", "base64url"),
@@ -138,7 +138,7 @@ def test_a_key_set_may_have_other_keys():
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        ("", "not JSON"),
+        ("", "JSON is malformed"),
         ("[]", "not a JSON Web Key Set"),
         ('{"keys": ["a"]}', "not a JSON Web Key Set"),
         ('{"keys": [], "keys": []}', "duplicate member"),

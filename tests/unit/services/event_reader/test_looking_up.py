@@ -269,11 +269,11 @@ def test_the_index_is_kept_when_a_module_begins_a_new_audit_file(lookup, tmp_pat
     monkeypatch.setattr("tests.simulators.modules.MemoryLog", lambda _: HostLog(tmp_path / "trail"))
     host.start()
     lookup.front_ends = lookup.make_front_ends()
-    key = lookup.key()
+    key = lookup.create_key()
     for count in (1, 2, 3):
         encrypt(lookup, key, module=1)
         host.module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)  # as when the archiver polls
-        assert lookup.names() == ["Encrypt"] * count + ["CreateKey"]
+        assert lookup.list_event_names() == ["Encrypt"] * count + ["CreateKey"]
     host.log.close()
     assert lookup.reports == []
 
