@@ -52,7 +52,7 @@ class CompromisedFrontEnd:
         return await self._locate_records(admitted)
 
     async def make_item_without_known_principals(self, operation: str, **parameters: Any) -> tuple[WorkItem, bytes]:
-        """Return an item as ``item`` does, with a proof that lists no principal as existing."""
+        """Return an item as ``make_item`` does, with a proof that lists no principal as existing."""
         _, admitted = await self._admit_request(operation, ACCOUNT, REGION, parameters)
         return await self._locate_records(admitted)
 
@@ -80,6 +80,7 @@ class CompromisedFrontEnd:
         assert outcome.code == "", outcome
         if outcome.change is not None:
             await self.at.keys.apply(outcome.change)
+            self.pool.broadcast_committed_metadata([key.head for key in outcome.change.keys])
         return decode_blobs(json.decode(outcome.body)) if outcome.body else {}
 
     async def create_key(self, account: AccountId = ACCOUNT, region: Region = REGION) -> KeyId:

@@ -462,7 +462,7 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     retry_until_success(lambda: call_extension_operation(service.endpoint, service.environment, "DescribeDomain", {}))
     for command in (("begin",), ("status", "--follow")):
         assert run_keystead_command("rotation", *command, "--data", str(service.data)).returncode == 0
-    module = service.put_role("module-2")
+    module = service.find_process("module-2")
     module.send_signal(signal.SIGSTOP)
     try:
         page.reload()

@@ -111,7 +111,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
         kms = service.create_client(**NO_RETRIES)
         wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
         assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL_ERROR_CODE
-        assert "has lost changes" in run_keystead_command(*request, "add-domain-key").stderr
+        assert "changes are missing" in run_keystead_command(*request, "add-domain-key").stderr
         unconfirmed = run_keystead_command("repository", "accept-loss", "--data", str(data))
         assert unconfirmed.returncode != 0
         assert key in unconfirmed.stdout

@@ -22,7 +22,7 @@ PURPOSES = {
     "issue_token": "key",
     "generate_encrypted_key_material": "key",
     "open_state_store": "key",
-    "grant": "session",
+    "create_session": "session",
     "generate_random": "released",
 }
 """The purpose of a secret, by the function that generates it."""
