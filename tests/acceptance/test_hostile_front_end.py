@@ -129,6 +129,7 @@ async def test_every_module_applies_the_key_policy(front_end: CompromisedFrontEn
     for asked, other in (MODULES, MODULES[::-1]):
         at.roles[other].process.kill()
         item, voucher = await front_end.make_item("Encrypt", KeyId=key, Plaintext=SECRET)
+        front_end.pool.broadcast_committed_metadata([item.keys[0].head])  # a restarted module has no confirmations
         assert (await front_end.send(item, voucher)).code == "AccessDeniedException"
         assert at.modules[asked].membership.installed_domain.state == at.read_published_domain().state
         await at.start(other)
