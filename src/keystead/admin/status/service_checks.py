@@ -84,7 +84,7 @@ def is_keystead_running(host: str, port: int) -> bool:
 
 
 def find_running_modules(members: Iterable[str], other_hosts: Collection[str]) -> set[str]:
-    """Return those of ``members`` that run on this host and accept connections."""
+    """Return the names of the members that run on this host and accept connections."""
     listening = [
         name
         for name in service_names.read_module_list(Path())

@@ -51,8 +51,8 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
         """Match the statement against a request, and return how specific its Principal is about the caller.
 
         From least to most specific, a Principal can name the caller's account, a group such as its role, or its exact
-        ARN. Returns ``PrincipalMatch.NOT`` if the resource or a condition does not match, or if the match is no better
-        than ``best_so_far``. The action must have been matched already.
+        ARN. Returns ``PrincipalMatch.NOT`` if the resource or a condition does not match, or if the match is not more
+        specific than ``best_so_far``. The action must have been matched already.
 
         Raises LimitExceededException if the evaluation uses more CPU steps than ``budget`` allows.
         """
