@@ -140,7 +140,7 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
         raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
-        raise FormatError(f"unexpected bytes after {description}")
+        raise FormatError(f"more than {description}")
     return value
 
 

@@ -129,7 +129,7 @@ class DomainDirectory:
         self.genesis = encoded
         self._state = genesis.verify_genesis_document(encoded)
         if self._state.domain != pin:
-            raise NotPinned("the domain directory belongs to a different domain than the one in the configuration")
+            raise NotPinned("the genesis in the domain directory is not that of the pinned domain")
         self._hash: bytes = self._state.domain
         self.token: bytes | None = None
         """The newest token; None at version 0."""

@@ -103,7 +103,7 @@ class LeaseGuardedDatabase(database.Database):
     async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
         rows = await transaction.fetch_and_lock_rows(SELECT_LEASE_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
-            raise LeaseLost("another process has taken over the lease")
+            raise LeaseLost("another process has taken over")
         return await work(transaction)
 
     async def _read_lease(self) -> tuple[int, str, int]:

@@ -34,7 +34,7 @@ class WriteQueue:
         try:
             self._directory_fd = os.open(database.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise RepositoryUnavailable(f"cannot open the database directory: {error.strerror}") from None
+            raise RepositoryUnavailable(f"the database's folder cannot be opened: {error.strerror}") from None
 
     @contextmanager
     def acquire(self) -> Iterator[None]:

@@ -34,7 +34,7 @@ class FrameCipher:
         try:
             self._cipher.decrypt_into(_build_nonce(sequence), ciphertext, header, content)
         except InvalidTag:
-            raise ForgedFrame("cannot decrypt the frame with the session key") from None
+            raise ForgedFrame("the frame does not open under the session's key") from None
         return content
 
 

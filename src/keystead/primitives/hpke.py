@@ -71,9 +71,7 @@ class RecipientKey:
         try:
             return Secret.from_bytes_erasing_original(_suite.decrypt(sealed, self._private, info))
         except (InvalidTag, ValueError):
-            raise SealError(
-                "cannot decrypt the message: it was altered, or sealed to a different key or for a different purpose"
-            ) from None
+            raise SealError("not sealed to this key for this purpose") from None
 
 
 def encrypt_to_public_key(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
@@ -86,4 +84,4 @@ def encrypt_to_public_key(public: bytes, info: bytes, plaintext: Buffer) -> byte
         x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC_KEY_BYTES:])
         return _suite.encrypt(plaintext, MLKEM768X25519PublicKey(mlkem, x25519), info)
     except ValueError:  # wrong size, ML-KEM coefficient out of range, or X25519 point of low order
-        raise FormatError("not a valid HPKE public key") from None
+        raise FormatError("not a recipient's public key") from None

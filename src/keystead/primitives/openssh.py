@@ -81,7 +81,7 @@ class SshReader:
     def expect_end(self) -> None:
         """Raise FormatError unless all bytes have been read."""
         if self._position != len(self._encoded):
-            raise FormatError("the SSH encoding has trailing bytes")
+            raise FormatError("bytes follow the end of the SSH encoding")
 
 
 def decode_base64(text: str) -> bytes:
@@ -117,7 +117,7 @@ class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
         kind = reader.read_string()
         ed25519 = reader.read_string()
         if len(ed25519) != _ED25519_KEY_BYTES:
-            raise FormatError("the SSH public key is not an Ed25519 key")
+            raise FormatError("not an Ed25519 public key")
         if kind == ED25519_KEY_TYPE.encode():
             reader.expect_end()
             return cls(kind=ED25519_KEY_TYPE, ed25519=ed25519)
@@ -266,7 +266,7 @@ def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     """Split an SSHSIG signature into its fields; raises FormatError."""
     reader = SshReader(signature)
     if reader.read_bytes(len(_MAGIC)) != _MAGIC or reader.read_bytes(4) != struct.pack(">I", _SSHSIG_VERSION):
-        raise FormatError("the signature is not in the SSHSIG version 1 format")
+        raise FormatError("not an SSH signature of version 1")
     signer = reader.read_string()
     # Stops a signature that the operator made for another purpose, such as a Git commit, from counting here.
     if reader.read_string() != namespace.encode():
@@ -277,7 +277,7 @@ def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     inner = SshReader(reader.read_string())
     reader.expect_end()
     if inner.read_string() != OperatorPublicKey.from_wire(signer).kind.encode():
-        raise FormatError("the type of the signature does not match its key")
+        raise FormatError("the signature is of another type than its key")
     wire = inner.read_string()
     rest = inner.read_remaining()
     if len(wire) != _ED25519_SIGNATURE_BYTES or len(rest) not in {0, _FIDO_TRAILER_BYTES}:

@@ -76,7 +76,7 @@ def wrap_key_for_hsm(modulus: bytes, key: Buffer) -> bytes:
         numbers = RSAPublicNumbers(RSA_PUBLIC_EXPONENT, int.from_bytes(modulus, "big"))
         public = numbers.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     except ValueError:
-        raise FormatError("the HSM's public key does not have a valid RSA modulus") from None
+        raise FormatError("not the modulus of an RSA key") from None
     with Secret.zeros(_HSM_HMAC_KEY_BYTES) as padded:
         padded.view[: len(key)] = key
         return encrypt(public, _HSM_WRAPPING_ALGORITHM, padded.view)

@@ -43,5 +43,5 @@ def test_keys_that_do_not_match_the_claimed_fingerprint_are_rejected(
 
 def test_a_response_that_is_not_an_identity_is_rejected() -> None:
     """Another answer is refused."""
-    with pytest.raises(FormatError, match="unexpected response"):
+    with pytest.raises(FormatError, match="the module sent an answer of the wrong type"):
         _verify_fingerprint(GenesisSignatureResponse(b"signature"))

@@ -44,7 +44,7 @@ def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
             keeping.cancel()  # it is paused
             monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0)
             await waiting
-            with pytest.raises(LeaseLost):
+            with pytest.raises(LeaseLost, match=r"^another process has taken over$"):
                 await first.write(add)
             await first.keep_renewing_lease()
             assert (await first.fetch(COUNT_DOMAIN_KEYS_SQL))[0][0] == 0
@@ -67,7 +67,7 @@ def test_a_restarted_holder_does_not_wait(repository: str, name: str, *, is_cont
         try:
             await former.acquire()
             await restarted.acquire()
-            with pytest.raises(LeaseLost):
+            with pytest.raises(LeaseLost, match=r"^another process has taken over$"):
                 await former.write(add)
             await former.keep_renewing_lease()
             await restarted.write(add)

@@ -162,7 +162,7 @@ INVALID_DEVICE_SIGNATURES = {
     "the counter was changed": (DEVICE_SIGNATURE[:-1] + b".", "does not verify"),
     "it is the kind that files have": (
         encode_ssh_string(b"ssh-ed25519") + encode_ssh_string(bytes(64)),
-        "does not match its key",
+        "the signature is of another type than its key",
     ),
 }
 

@@ -67,7 +67,7 @@ def _parse_domain_id(digits: str) -> DomainId:
 def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
     if not (directory / GENESIS_FILE).is_file():
         raise NotFoundError(
-            f"{directory} is not a domain directory: the file {GENESIS_FILE} is missing",
+            f"there is no genesis in {directory}",
             "copy the domain directory of the installation there",
         )
     disk = HostDisk(directory, public=True)
@@ -75,6 +75,6 @@ def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
         return DomainDirectory(disk, pin)
     except Refusal as refusal:
         raise ForbiddenError(
-            f"the domain documents in {directory} failed verification: {refusal}",
+            f"the documents in {directory} do not prove the domain: {refusal}",
             "copy them again from a trusted installation, and compare the domain's id",
         ) from None

@@ -116,7 +116,7 @@ def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSi
     # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
     # they never saw.
     if [signature.operator for signature in signatures] != [operator.id for operator in state.operators]:
-        raise SignatureError("the document that creates the domain is not signed by all of the domain's operators")
+        raise SignatureError("not all operators signed the genesis")
     for operator, signature in zip(state.operators, signatures, strict=True):
         verify_sshsig(operator.public_key, SSHSIG_NAMESPACE, genesis_body, signature.signature)
     return state
@@ -131,7 +131,7 @@ def verify_genesis_document(encoded: bytes) -> DomainState:
     genesis = GENESIS_DOCUMENT_CODEC.decode(encoded)
     state = verify_operator_signatures(genesis.body, genesis.operators)
     if [signature.member for signature in genesis.members] != [member.id for member in state.members]:
-        raise SignatureError("the document that creates the domain is not signed by all of the domain's modules")
+        raise SignatureError("not all members signed the genesis")
     for member, signature in zip(state.members, genesis.members, strict=True):
         verify(member.identity, DomainSeparationLabel.GENESIS, genesis.body, signature.signature)
     return state
@@ -145,8 +145,6 @@ def _validate_body(body: GenesisDocumentBody) -> None:
     if len({member.sealing for member in body.members}) != len(member_ids):
         raise FormatError("two members have the same sealing key")
     if all(member.role is not MemberRole.ACTIVE for member in body.members):
-        raise FormatError(
-            "a new domain needs at least one active module, but all of its modules are offline recovery modules"
-        )
+        raise FormatError("no member is active")
     governors = {operator.id for operator in body.operators if Permission.GOVERN in operator.permissions}
     check_rules(body.rules, governors)

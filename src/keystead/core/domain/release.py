@@ -176,16 +176,14 @@ def verify_domain_token_was_abandoned(
     successor = verify_next_domain_token(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_request_to_abandon_token(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
-        raise StateMismatch(
-            "the request to abandon a domain token names a different token than the one supplied with it"
-        )
+        raise StateMismatch("the request abandons another successor")
     if not is_domain_token_abandoned(
         state,
         successor,
         abandonment,
         _verify_consents_to_abandon_token(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
-        raise PromiseBroken("too few modules have agreed to cancel the pending change to the domain")
+        raise PromiseBroken("the abandoned successor may still be installed somewhere")
     return successor.hash
 
 
@@ -201,9 +199,7 @@ def _verify_consents_to_abandon_token(
     for encoded in releases:
         releaser = installers.get(read_signer_id_from_consent(encoded))
         if releaser is None:
-            raise StateMismatch(
-                "cannot abandon the domain token: a consent to abandon it is signed by an unknown module"
-            )
+            raise StateMismatch("the release is from a module that could not install the successor")
         had_promised[releaser.id] = verify_consent_to_abandon_domain_token(
             state, state_hash, abandonment, releaser, encoded
         )

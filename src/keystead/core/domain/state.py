@@ -282,10 +282,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         if found is None:
             raise UnknownOperator(f"{who} is not an operator of this domain")
         if {Permission.GOVERN, Permission.CARRY}.isdisjoint(found.permissions):
-            raise NotPermitted(
-                f"{who} is not allowed to sign domain changes (permission 'govern') "
-                "or to deliver them to security modules (permission 'carry')"
-            )
+            raise NotPermitted(f"{who} may neither govern nor carry")
         return found
 
     @property

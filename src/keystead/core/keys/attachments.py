@@ -116,7 +116,7 @@ def _decode_attachment(codec: StrictCodec[tuple[T, ...]], encoded: bytes) -> tup
     try:
         values = codec.decode(encoded)
     except FormatError as error:
-        raise RecordError("a key's stored list of tags, aliases or grants is malformed") from error
+        raise RecordError("an attachment is malformed") from error
     if not values:
-        raise RecordError("a key's stored list of tags, aliases or grants is present but has no entries")
+        raise RecordError("an attachment has no entries")
     return values

@@ -146,7 +146,7 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
                 raise MaterialLost(
                     f"{self.metadata.arn} no longer has the key material that this request needs."
                 ) from None
-            raise RecordError("the record lacks the key token (encrypted key material) of a key version") from error
+            raise RecordError("the record lacks the key token of a version") from error
 
     def get_domain_keys_by_version(self) -> dict[int, DomainKeyId]:
         """Return, for each key version, the ID of the domain key that encrypts its material.
@@ -171,9 +171,7 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
         try:
             return self.attachments[kind]
         except KeyError as error:
-            raise RecordError(
-                "the key record lacks an attachment (such as its policy, tags or grants) that the request needs"
-            ) from error
+            raise RecordError("the record lacks an attachment") from error
 
 
 def compute_attachment_digest(content: bytes) -> bytes:

@@ -146,9 +146,7 @@ def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: Dom
         key=lambda known: known.added_version,
     )
     if not found:
-        raise RecordError(
-            "the key record is inconsistent: its current domain key is older than its original domain key"
-        )
+        raise RecordError("a key token is sealed under an older domain key than its material was created under")
     return tuple(found)
 
 

@@ -184,7 +184,7 @@ def verify_records_match_request(
     """
     if isinstance(lookup, LookupOfRequiredKeys):
         if len(lookup.lookups) != len(keys):
-            raise RecordError("the number of records does not match the number of keys in the request")
+            raise RecordError("not as many records as the operation needs")
         for key_lookup, key in zip(lookup.lookups, keys, strict=True):
             verify_key_is_the_requested_one(key_lookup.reference, key)
     elif isinstance(lookup, LookupOfOptionalKeys):
@@ -222,12 +222,12 @@ def _reject_unrequested_records(lookup: LookupOfOptionalKeys, keys: tuple[Verifi
         else:
             has_moved = has_moved or isinstance(key_lookup.reference, AliasReference)
     if key is not None:
-        raise AliasMoved("an alias no longer points to the key") if has_moved else RecordError("unrequested record")
+        raise AliasMoved("an alias no longer points to the key") if has_moved else RecordError("the record of no key")
 
 
 def _verify_aliases(page: AliasesPage, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:
     if len(names) != len(keys):
-        raise RecordError("the front end did not send exactly one key record for each listed alias")
+        raise RecordError("not as many names as records")
     _verify_owner_and_order_of_keys(page, keys, names)
     for name, key in zip(names, keys, strict=True):
         verify_key_is_the_requested_one(AliasReference(page.account, page.region, name), key)
@@ -237,7 +237,7 @@ def _verify_search_page(page: SearchPage, keys: tuple[VerifiedKeyRecord, ...], n
     order = [key.metadata.key_id for key in keys]
     _verify_owner_and_order_of_keys(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
-        raise RecordError("the front end sent an invalid position for the next page of the key search")
+        raise RecordError("the search did not go on from the page before")
 
 
 def _verify_owner_and_order_of_keys(
@@ -247,14 +247,14 @@ def _verify_owner_and_order_of_keys(
 ) -> None:
     # Stops a front end from using a list operation to read the metadata of another account's keys.
     if any(key.metadata.account != page.account or key.metadata.region != page.region for key in keys):
-        raise RecordError("a listed key belongs to a different account or region")
+        raise RecordError("a record of the page belongs to another account or region")
     if len(order) > page.limit + 1 or any(low >= high for low, high in zip((page.after, *order), order, strict=False)):
-        raise RecordError("the listed key records are not in order")
+        raise RecordError("the records of the page are not in order")
 
 
 def _verify_retirable_grants_page(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
-        raise RecordError("cannot list retirable grants: the front end sent a key that belongs to another region")
+        raise RecordError("a record of the page belongs to another region")
     order = [metadata.key_id for metadata in listed]
     if len(order) > page.limit + 1 or order != sorted(set(order)) or (order and order[0] < page.start):
-        raise RecordError("the listed key records are not in order")
+        raise RecordError("the records of the page are not in order")

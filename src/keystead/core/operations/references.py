@@ -196,7 +196,7 @@ def verify_key_is_the_requested_one(reference: KeyReference, key: VerifiedKeyRec
     if not reference.refers_to(key):
         if isinstance(reference, AliasReference):
             raise AliasMoved("the requested alias does not point to the key that was loaded for it")
-        raise RecordError("the key record that was loaded is for a different key than the one requested")
+        raise RecordError("the record is not of the key that was asked for")
 
 
 def build_invalid_key_id_error(text: str) -> ServiceError:

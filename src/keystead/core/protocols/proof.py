@@ -183,7 +183,7 @@ def _encode_claims_array(shared_claims: CallerClaims) -> bytes:
 
 
 _caller_claims_codec: Final[StrictCodec[CallerClaims]] = StrictCodec(
-    CallerClaims, "the shared claims of a proof", _encode_claims_array
+    CallerClaims, "standing claims of a proof", _encode_claims_array
 )
 
 

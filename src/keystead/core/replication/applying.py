@@ -56,7 +56,7 @@ def synchronize_versions(
     if [_get_material_id(version) for version in metadata.versions] != [
         _get_material_id(version) for version in remote.versions[:count]
     ]:
-        raise RecordError("the versions in the replication message do not match the key's versions")
+        raise RecordError("the replication message has other versions than the key")
     added: list[tuple[KeyVersion, KeyTokenChange | None]] = []
     for version in remote.versions[count:]:
         if (
@@ -190,7 +190,7 @@ def apply_replication_message(
         key.metadata.key_id,
         key.metadata.signers,
     ):
-        raise RecordError("the replication message is for a different key")
+        raise RecordError("the replication message is about another key")
     # Only the primary can change a replica, and only to a newer edition, so a replayed message rolls nothing back.
     if message.shared.edition > related.edition and message.sender.region == related.primary != key.metadata.region:
         return _update_replica_from_primary(vault, key, related, message, material)

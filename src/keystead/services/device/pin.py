@@ -25,7 +25,7 @@ class PinFile:
             was_refused = self._disk.read(_REJECTED_PIN_FILE) == self._read_file_version()
         except (OSError, FormatError):
             raise OperatorError(
-                f"cannot read the PIN in {self._path}", "set pin_file to a file that the device service can read"
+                f"cannot read the PIN in {self._path}", "name a file in pin_file that the device service may read"
             ) from None
         if was_refused:
             raise OperatorError(

@@ -281,7 +281,7 @@ class Pkcs11Token:
         except exceptions.PKCS11Error as error:
             raise OperatorError(
                 f"cannot use the PKCS #11 library {self._library}: {error}",
-                "set 'library' in the configuration to the path of the HSM's PKCS #11 library",
+                "name the library of the device in library",
             ) from None
         labels = [token.label for token in library.get_tokens()]
         if labels.count(self._label) == 1:
@@ -292,7 +292,7 @@ class Pkcs11Token:
         quantity = "several tokens" if self._label in labels else "no token"
         raise OperatorError(
             f"there is {quantity} with the label {self._label}; there is {', '.join(sorted(filter(None, labels)))}",
-            "set 'token' in the configuration to a label that exactly one token has, or connect the HSM",
+            "name the token in token, or connect its device",
             is_transient=True,
         )
 

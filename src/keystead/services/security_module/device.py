@@ -107,7 +107,7 @@ class Hsm:
         if isinstance(response, device.ErrorResponse):
             raise response.to_exception()
         if not isinstance(response, kind):
-            raise DeviceUnavailable(f"unexpected response from the device service: expected {kind.__name__}")
+            raise DeviceUnavailable("the device service gave an answer of another kind")
         return response
 
 

@@ -88,7 +88,7 @@ class ModuleHandler(ChannelHandler):
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
-            raise MayNotRewrap("only coordinators (operators with the 'carry' permission) may rewrap key records")
+            raise MayNotRewrap("the operator lacks the permission to carry")
         return (
             module.rewrapping.rewrap_records(content, module.executor.request_count)
             if kind == REWRAP_FRAME_TYPE

@@ -156,7 +156,7 @@ class ModuleConnection(ChannelHandler):
         elif isinstance(event, operator_connection.RequestRejectedByModule):
             raise event.refusal.to_exception()
         elif not self.in_flight:
-            raise FormatError("received a response, but no frame is in flight")
+            raise FormatError("a response without a frame in flight")
         else:
             try:
                 self._owner.on_response(self, event.content)

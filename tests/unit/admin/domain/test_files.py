@@ -88,15 +88,20 @@ def test_copied_documents_are_enough_to_verify_a_domain(parties: Parties, tmp_pa
 
 
 def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Path) -> None:
-    """The given id decides."""
+    """The given id decides. ``status --json`` copies verification errors into its warnings, so these are stable."""
     directory = publish_domain_documents(parties, tmp_path / "copied")
-    with pytest.raises(OperatorError, match="failed verification"):
+    not_pinned = "the genesis in the domain directory is not that of the pinned domain"
+    with pytest.raises(OperatorError, match=rf"^the documents in .* do not prove the domain: {not_pinned}; copy them"):
         read_domain(make_document_location(directory, "00" * 32))
     with pytest.raises(OperatorError, match="not a domain id"):
         read_domain(make_document_location(directory, "a name"))
-    with pytest.raises(OperatorError, match="is not a domain directory"):
+    with pytest.raises(OperatorError, match=r"^there is no genesis in "):
         read_domain(make_document_location(tmp_path / "empty", "00" * 32))
     with pytest.raises(OperatorError, match="the domain's id is needed"):
         read_domain(make_document_location(directory, None))
     with pytest.raises(OperatorError, match="no Keystead installation"):
         read_domain(DomainDocumentLocation(data=tmp_path / "nothing"))
+    genesis = directory / "genesis"
+    genesis.write_bytes(genesis.read_bytes() + b"\n")
+    with pytest.raises(OperatorError, match="do not prove the domain: more than a keystead genesis;"):
+        read_domain(make_document_location(directory, parties.state.domain.hex()))

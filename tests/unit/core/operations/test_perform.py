@@ -119,7 +119,7 @@ def test_a_key_of_another_region_or_account_is_refused(stage: ThreeKeySetup, els
 
 
 PAGES: dict[str, Fetched] = {
-    "not in order": lambda records: records[::-1],
+    "the records of the page are not in order": lambda records: records[::-1],
     "one twice": lambda records: (records[0], records[0], *records[1:]),
 }
 

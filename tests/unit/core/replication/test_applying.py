@@ -80,7 +80,7 @@ def test_a_message_about_another_key_is_refused(service: SimulatedService) -> No
         (key, replace(told, account=OTHER_ACCOUNT)),
         (single, replace(told, key_id=single.metadata.key_id)),
     ):
-        with pytest.raises(RecordError, match="a different key"):
+        with pytest.raises(RecordError, match="the replication message is about another key"):
             apply_replication_message(service.vault, shown, about, {}, service.clock)
 
 

@@ -134,7 +134,7 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
 
 def test_no_message_replaces_an_existing_version(service: SimulatedService, key: VerifiedKeyRecord) -> None:
     """Its ciphertexts could not be decrypted any more."""
-    with pytest.raises(RecordError, match="do not match the key's versions"):
+    with pytest.raises(RecordError, match="the replication message has other versions than the key"):
         synchronize_versions(service.vault, key, make_shared_properties(key, bytes(32)), {})
 
 

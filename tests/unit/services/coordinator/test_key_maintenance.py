@@ -273,7 +273,7 @@ def test_an_unexpected_response_is_rejected(asked: type[Request], answer: Respon
         world = await World().allow_writes()
         await world.create_key(scheduled=False)
         module = FixedResponseConnection({AttestDue: KeysDueForDeletionResponse((b"",)), asked: answer})
-        with pytest.raises(FormatError, match="unexpected response"):
+        with pytest.raises(FormatError, match=r"unexpected response|an answer of the wrong type"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 
     simulate(scenario, seed=1)

@@ -241,11 +241,19 @@ def test_errors_name_the_missing_token_device_library_or_pin(
     hsm: UnreliableHsm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The token, the device, the library or the PIN."""
-    with pytest.raises(OperatorError, match="no token with the label missing; there is keys, other"):
+    with pytest.raises(
+        OperatorError,
+        match="no token with the label missing; there is keys, other; name the token in token, or connect",
+    ):
         make_token_keys(hsm, tmp_path, label="missing").connect()
-    with pytest.raises(OperatorError, match=r"cannot use the PKCS #11 library /nowhere\.so"):
+    with pytest.raises(
+        OperatorError,
+        match=r"cannot use the PKCS #11 library /nowhere\.so.*; name the library of the device in library$",
+    ):
         Pkcs11Token("/nowhere.so", "keys", PinFile(tmp_path / "pin", HostDisk(tmp_path)), b"").connect()
-    with pytest.raises(OperatorError, match="cannot read the PIN"):
+    with pytest.raises(
+        OperatorError, match=r"cannot read the PIN in .*; name a file in pin_file that the device service may read$"
+    ):
         Pkcs11Token(hsm.library, "keys", PinFile(tmp_path / "none", HostDisk(tmp_path)), b"").connect()
     hsm.fail("C_OpenSession", GONE)
     with pytest.raises(OperatorError, match="does not answer: DeviceRemoved") as away:

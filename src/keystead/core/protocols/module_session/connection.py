@@ -109,7 +109,7 @@ class ModuleSideConnection:
             _check_expiry(owner, now)
             # Checked for every frame, so that a removed operator is locked out before its session expires.
             if owner.operator not in operators:
-                raise UnknownOperator("the operator who owns this session has been removed from the domain")
+                raise UnknownOperator("the operator is no longer installed")
             content = frames.receiver.open(frame)
         except BaseException:
             self._discard_session(ConnectionStateChange.REFUSAL)

@@ -151,13 +151,13 @@ class FrameReceiver:
                 return error(f"the frame was made for {description}")
         if header[_SEQUENCE_NUMBER_SLICE] < expected[_SEQUENCE_NUMBER_SLICE]:
             return errors.ReplayedFrame("the frame's number was used before")
-        return errors.ReorderedFrame("the frame's sequence number is not the next one")
+        return errors.ReorderedFrame("the frame's number is not the next")
 
     @staticmethod
     def _diagnose_direction_byte(direction: int) -> Exception:
         if direction in _KDF_LABEL_BY_DIRECTION:
             return errors.ReflectedFrame("the frame was made for the other direction")
-        return errors.FormatError("the frame has an invalid direction")
+        return errors.FormatError("not a direction of frames")
 
 
 class FrameSenderAndReceiver(msgspec.Struct, frozen=True):

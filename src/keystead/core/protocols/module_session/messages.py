@@ -576,9 +576,7 @@ _REPLY_CODEC: Final[encoding.StrictCodec[ResponseEnvelope]] = encoding.StrictCod
 def expect_response(kind: type[A], response: Response) -> A:
     """Return the response if it has this type; raises FormatError."""
     if not isinstance(response, kind):
-        raise FormatError(
-            f"unexpected response from the module: expected {kind.__name__}, got {type(response).__name__}"
-        )
+        raise FormatError("the module sent an answer of the wrong type")
     return response
 
 

@@ -147,13 +147,13 @@ class OperatorSideConnection:
         """
         if get_message_kind(message) == FRAME_MESSAGE_TYPE:
             if self._frames is None or self.state is not ClientConnectionState.ATTACHED:
-                raise NotAttached("the module sent an encrypted message before the connection had a session")
+                raise NotAttached("a frame came before a session was attached")
             return DecryptedResponse(self._frames.receiver.open(message))
         reply = decode_reply(message)
         if reply.number == UNSOLICITED_CALL_NUMBER:
             return self._handle_unsolicited_message(reply.response)
         if not self._pending_calls or reply.number != self._pending_calls[0][0]:
-            raise FormatError("the module's reply is out of order, or matches no pending call")
+            raise FormatError("an answer to no call, or out of order")
         _, request = self._pending_calls.popleft()
         if isinstance(request, Attach):
             self._transition(
@@ -170,7 +170,7 @@ class OperatorSideConnection:
         if isinstance(response, ErrorResponse):
             return RequestRejectedByModule(response)
         if not isinstance(response, Greeting):
-            raise FormatError("the module sent a reply although no call was pending")
+            raise FormatError("an answer without a call")
         self._transition(ClientStateChange.GREETING)
         self.greeting = response
         return ModuleGreetingReceived(response)
@@ -178,5 +178,5 @@ class OperatorSideConnection:
     def _transition(self, event: ClientStateChange) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
-            raise FormatError(f"the event '{event.value}' is not allowed in the connection state '{self.state.value}'")
+            raise FormatError(f"the connection is {self.state.value}: no place for {event.value}")
         self.state = after

@@ -202,9 +202,7 @@ class Rotator:
     async def _require_safe_to_drop_domain_keys(self, gone: frozenset[DomainKeyId]) -> None:
         rotation = await self._rotations.get_latest()
         if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
-            raise DropDenied(
-                "the domain key cannot be dropped because no rotation has replaced it: run keystead rotation begin"
-            )
+            raise DropDenied("no rotation has replaced the domain key: begin one")
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
             raise DropDenied("; ".join(reasons))
 
@@ -212,10 +210,7 @@ class Rotator:
         if not await self._rewrapper.is_complete(retired):
             raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
         if (wait := await self._compute_retirement_wait_ms(before)) > 0:
-            raise DropDenied(
-                "the old domain key cannot be retired yet because sessions may still use it: "
-                f"try again in {-(-wait // 1000)} s"
-            )
+            raise DropDenied(f"sessions may depend on the domain key for {-(-wait // 1000)} s more")
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
         """Return how long to wait until no session or authentication proof depends on the old domain keys."""

@@ -368,9 +368,7 @@ class Membership:
         # Stops an attacker from listing this module's id with a public key of their own, to receive the domain keys
         # that are meant for this module.
         if member is None or member.sealing != identity.encode_public_sealing_key(identity.sealing):
-            raise errors.NotAMember(
-                "this module is not a member of the domain, or is listed with a different public key"
-            )
+            raise errors.NotAMember("the domain does not list the module with its present keys")
 
 
 def _record_when_domain_keys_were_retired(

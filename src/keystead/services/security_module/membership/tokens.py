@@ -307,6 +307,6 @@ def _wrap_domain_key_for_hsm(key: LongTermKey, member: Member, identity: ModuleI
 
 def _build_not_exportable_error() -> NotExportable:
     return NotExportable(
-        "the module's domain keys are in a device, which exports them only to other devices: "
+        "the module's domain keys are in a device, which gives them to other devices alone: "
         "ask a module that has them in memory"
     )

@@ -130,5 +130,5 @@ class HsmKeys:
 
     def _require_device(self) -> Hsm:
         if self._device is None:
-            raise DeviceUnavailable("this security module does not keep its domain keys in an HSM")
+            raise DeviceUnavailable("the module has no device with domain keys")
         return self._device

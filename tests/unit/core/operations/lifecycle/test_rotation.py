@@ -64,7 +64,7 @@ def test_a_repository_cannot_force_encryption_with_an_old_version(service: Simul
     service.call("RotateKeyOnDemand", key_id=key_id)
     record = service.records[key_id]
     service.records[key_id] = KeyRecord(record.head, {1: record.tokens[1]}, record.attachments)
-    with pytest.raises(Exception, match="lacks the key token"):
+    with pytest.raises(Exception, match="the record lacks the key token of a version"):
         service.encrypt(key_id)
 
 

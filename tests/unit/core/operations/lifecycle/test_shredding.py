@@ -273,7 +273,7 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
         service.read_key_metadata(key_id).versions,
     )
     resting = {version.number: DomainKeyId(earlier.id)}
-    with pytest.raises(RecordError, match="older than its original domain key"):
+    with pytest.raises(RecordError, match="sealed under an older domain key than its material was created under"):
         compute_shredding_progress(
             service.read_key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
         )

@@ -159,7 +159,7 @@ def test_a_domain_key_in_use_cannot_be_retired() -> None:
         await rotation.send_command(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
         await rotation.wait_for_stage("resealed")
-        with pytest.raises(DropDenied, match="sessions may still use it: try again in 1 s"):
+        with pytest.raises(DropDenied, match=r"^sessions may depend on the domain key for 1 s more$"):
             await rotation.install(RetireDomainKey(old))
         await rotation.retire(old)
 
@@ -257,7 +257,7 @@ def test_a_drop_requires_a_rotation(orders: Sequence[RotationAction], dropped: i
             await rotation.send_command(action)
         keys += [await rotation.install(AddDomainKey()) for _ in range(2)]
         await rotation.retire(keys[dropped])
-        with pytest.raises(DropDenied, match="no rotation has replaced"):
+        with pytest.raises(DropDenied, match=r"^no rotation has replaced the domain key: begin one$"):
             await rotation.drop(keys[dropped])
 
     run_coordination_scenario(scenario)
