@@ -40,6 +40,13 @@ def test_a_concurrently_created_key_wins():
         apply_change(b"", 3, "other")
 
 
+def test_a_key_that_is_stored_between_the_two_reads_of_a_poll_is_no_duplicate():
+    """Otherwise the request would be sent again, and a module would reject it as a replay."""
+    apply_change(b"", 1, "new")
+    with pytest.raises(PeerUnavailable):  # the alias does not prove that the key is durable
+        apply_change(b"", 1_000, "new")
+
+
 def test_a_key_usage_update_is_not_waited_for():
     """It would hold up the object."""
     with pytest.raises(RepositoryUnavailable):
