@@ -41,7 +41,9 @@ def run_workload(folder: Path) -> Iterator[subprocess.Popen[str]]:
     (folder / "Makefile").write_text(MAKEFILE)
     (folder / "workload").write_text(WORKLOAD)
     streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(["make", "--no-print-directory"], cwd=folder, start_new_session=True, **streams) as make:
+    # A soak that runs under nohup, or in the background of a script, would pass on its ignored SIGHUP and SIGINT.
+    command = ["env", "--default-signal", "make", "--no-print-directory"]
+    with subprocess.Popen(command, cwd=folder, start_new_session=True, **streams) as make:
         group = Path(make.stdout.readline().strip())
         assert (group / "unit" / "cgroup.procs").read_text()
         assert list_loop_devices(folder)
