@@ -33,6 +33,7 @@ def run_module_command(service: Service, *arguments: str) -> str:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak  # test_documents.py adds and removes a module without load
 def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) -> None:
     """A third module is created, approved and added; then the first is removed."""
     with running_marked_service(tmp_path) as service:

@@ -44,6 +44,7 @@ def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak  # the backup during a rotation is restored too
 def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -> None:
     """The backup is taken while clients work and a module joins. The restore reports what is missing from it."""
     data, backup = tmp_path / "data", tmp_path / "backup.tar"

@@ -205,6 +205,7 @@ def test_the_other_module_serves_while_one_is_stopped(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak  # test_the_other_module_serves_while_one_is_stopped also stops a process
 def test_the_service_recovers_after_a_process_was_stopped(tmp_path: Path) -> None:
     """For longer than the deadlines of requests; nothing is lost."""
     with running_marked_service(tmp_path) as service:

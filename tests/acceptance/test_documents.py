@@ -49,6 +49,8 @@ SERVICE_PAGES = (
     "docs/how-to/keep-root-secrets-in-memory.md",
 )
 """Pages that change the domain, or show everything in a new service."""
+SOAK_PAGES = ("docs/how-to/audit-trail.md", "docs/how-to/users-and-roles.md")
+"""The slowest pages. Other acceptance tests also verify audit trails and manage users."""
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)
 PROMPT = "$ "
 COMMAND_SEPARATOR = "--- next command ---"
@@ -59,6 +61,12 @@ SEPARATELY_TESTED_PAGES = (
     "docs/how-to/store-objects.md",
     "docs/how-to/web-identity.md",
 )
+
+
+def parametrize_pages(pages: tuple[str, ...]) -> pytest.MarkDecorator:
+    """Run a test once for each page, and leave the slowest pages to ``make soak``."""
+    cases = [pytest.param(page, marks=[pytest.mark.soak] if page in SOAK_PAGES else []) for page in pages]
+    return pytest.mark.parametrize("document", cases)
 
 
 def read_declared_options(document: str) -> tuple[str, ...]:
@@ -151,7 +159,7 @@ def test_every_page_with_a_transcript_is_tested() -> None:
 
 
 @pytest.mark.xdist_group("pages")
-@pytest.mark.parametrize("document", KEY_PAGES)
+@parametrize_pages(KEY_PAGES)
 def test_transcripts_about_keys_print_what_they_show(
     document: str, get_shared_installation: Callable[[str], Service], folder: Path
 ) -> None:
@@ -212,7 +220,7 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
         assert "assumed-role/deploy/" in run_in_one_shell(commands, folder)[-1][0]
 
 
-@pytest.mark.parametrize("document", SERVICE_PAGES)
+@parametrize_pages(SERVICE_PAGES)
 def test_transcripts_about_the_service_print_what_they_show(document: str, folder: Path) -> None:
     """In a new service."""
     with start_as_declared(document, folder):

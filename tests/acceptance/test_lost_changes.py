@@ -168,7 +168,12 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "ending", ["failover", "standby returns", pytest.param("demotion and failover", marks=pytest.mark.soak)]
+    "ending",
+    [
+        "failover",
+        pytest.param("standby returns", marks=pytest.mark.soak),
+        pytest.param("demotion and failover", marks=pytest.mark.soak),
+    ],
 )
 def test_nothing_is_encrypted_under_a_rotation_that_a_failover_can_discard(tmp_path, ending):
     """After a restart, a server shows a rotation that its standby never received, both as primary and as standby."""

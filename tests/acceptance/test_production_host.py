@@ -110,6 +110,7 @@ def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], datab
 
 
 @pytest.mark.xdist_group("storage")
+@pytest.mark.soak  # the other tests join a host, and test_storage_service.py stores objects
 def test_hosts_with_a_storage_service_serve_the_same_objects(
     hosts: list[ProductionHost], database: str, storage: Service
 ) -> None:

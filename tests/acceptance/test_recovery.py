@@ -83,6 +83,7 @@ def destroy_host(service: Service) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak  # test_documents.py and test_released_data.py also recover a domain
 def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
     """With a backup that is unreadable by itself, the recovery member and a quorum.
 

@@ -40,6 +40,7 @@ def create_backup(service: Service, name: str) -> str:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak  # test_documents.py sets up such modules without load
 def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path: Path) -> None:
     """Two of them replace the first modules, and each is killed while clients work: no request fails."""
     with running_marked_service(tmp_path) as service:

@@ -61,7 +61,7 @@ def copy_onto_itself(history, version_id=None, **arguments):
 
 @pytest.mark.timeout(choose_repetitions(300, 7200))
 def test_random_histories_match_the_model(target):
-    run_histories(target, choose_repetitions(10, 300))
+    run_histories(target, choose_repetitions(5, 300))
 
 
 def test_suspended_versioning_never_hides_a_write(history):
