@@ -37,7 +37,7 @@ class KeyCreationWaiter(KeyWriter):
             if await self._reader.get_durable_record(change.keys[0].key_id) is not None:
                 return
             for alias in change.aliases:
-                # The coordinator may have stored this very key since the read above. The next poll then finds it.
+                # The coordinator may have stored the new key since the read above. The next poll then finds it.
                 target = await self._reader.resolve_alias(alias.account, alias.region, alias.name)
                 if target not in {None, change.keys[0].key_id}:
                     raise DuplicateError("the alias already points to another key")
