@@ -16,9 +16,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from keystead.admin.client import key_changes, key_reports, messages
-from keystead.admin.client.connection import ConnectionOptions, create_client
 from keystead.cli.app import run_cli
+from keystead.client import key_changes, key_reports, messages
+from keystead.client.connection import ConnectionOptions, create_client
 from keystead.errors import KeysteadError
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import REPOSITORY, Service

@@ -10,7 +10,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from keystead.admin.client_model import write_model
+from keystead.client.client_model import write_model
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import Service, running_keystead
 

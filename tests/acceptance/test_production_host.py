@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.admin.client_model import write_model
+from keystead.client.client_model import write_model
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command

@@ -30,7 +30,7 @@ _MAX_REQUEST_BYTES = 1 << 18
 _MAX_DESCRIPTORS = 64
 _PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None)
-_PRELOADED_PACKAGES = ("keystead.cli", "keystead.bootstrap", "keystead.admin")
+_PRELOADED_PACKAGES = ("keystead.cli", "keystead.bootstrap", "keystead.admin", "keystead.client")
 
 
 class Fork(NamedTuple):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from cryptography.x509 import DNSName
 
-from keystead.admin.client_model import write_model
+from keystead.client.client_model import write_model
 from keystead.host.config.schema import KMIP_PORT
 from tests import object_store
 from tests.acceptance.kmip_probes import (

@@ -20,9 +20,9 @@ DIGEST_NAME = re.compile(r"sha256|\w*digest")
 SECURITY_FILES = (
     "admin/audit/trails.py",
     "admin/domain/requests.py",
-    "admin/login/",
+    "client/login/",
     "admin/provision/join_hosts.py",
-    "admin/web_console/",
+    "client/web_console/",
     "bootstrap/link.py",
     "core/audit/event_pages.py",
     "core/domain/",

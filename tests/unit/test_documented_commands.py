@@ -9,9 +9,9 @@ import pytest
 import typer
 from typer.core import TyperGroup
 
-from keystead.admin.output.formatting import format_command as printed_command
 from keystead.cli.app import build_cli
 from keystead.host.endpoint import format_hint_to_add_identity_service
+from keystead.output.formatting import format_command as printed_command
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = [ROOT / "docs" / name for name in ("how-to", "tutorial")]

@@ -113,8 +113,8 @@ def serve_console_page(
     as_json: JsonOption = False,
 ) -> None:
     """Serve a local web console for keys, audit events and the domain, using your own AWS credentials."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.web_console.command import serve_console
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.web_console.command import serve_console
 
     raise typer.Exit(serve_console(ConnectionOptions(profile, region, data), port, as_json=as_json))
 
@@ -128,7 +128,7 @@ def install_boto3_service_model(
     as_json: JsonOption = False,
 ) -> None:
     """Add Keystead's extra operations, such as aws keystead encrypt-batch, to boto3 and the AWS CLI."""
-    from keystead.admin.client_model import write_model
+    from keystead.client.client_model import write_model
 
     raise typer.Exit(write_model(directory.expanduser(), as_json=as_json))
 

@@ -236,9 +236,9 @@ def set_minimum_retirement_period(
     retirement: Annotated[str, typer.Option(help="Minimum time between retiring and dropping a domain key.")],
 ) -> None:
     """Set the minimum time between retiring a domain key and destroying it."""
-    from keystead.admin.output.formatting import parse_duration
     from keystead.core.domain.change_request import ReplaceDomainSettings
     from keystead.core.domain.state import DomainSettings
+    from keystead.output.formatting import parse_duration
 
     change = ReplaceDomainSettings(DomainSettings(retirement_ms=parse_duration(retirement)))
     _request_change(context, lambda *_: change)

@@ -46,8 +46,8 @@ def create(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Create a key and print its ARN. Fails if the name is in use."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import CreateKeyOptions, create_key, read_policy_file
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import CreateKeyOptions, create_key, read_policy_file
 
     key = CreateKeyOptions(
         name=name,
@@ -72,8 +72,8 @@ def list_(
     as_json: JsonOption = False,
 ) -> None:
     """List the keys of your account. Requires the permission keystead:SearchKeys."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_reports import list_keys
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_reports import list_keys
 
     raise typer.Exit(list_keys(ConnectionOptions(profile, region, data), words or [], as_json=as_json))
 
@@ -88,8 +88,8 @@ def show(
     as_json: JsonOption = False,
 ) -> None:
     """Show a key's state, names, tags and rotations."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_reports import show_key
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_reports import show_key
 
     raise typer.Exit(show_key(ConnectionOptions(profile, region, data), key, as_json=as_json))
 
@@ -104,8 +104,8 @@ def rotate(
     as_json: JsonOption = False,
 ) -> None:
     """Give a key new key material. Data that was encrypted earlier can still be decrypted."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import run_key_operation
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
     raise typer.Exit(run_key_operation(options, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
@@ -121,8 +121,8 @@ def disable(
     as_json: JsonOption = False,
 ) -> None:
     """Block every use of a key until it is enabled again."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import run_key_operation
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
     raise typer.Exit(run_key_operation(options, key, "DisableKey", "disabled", as_json=as_json))
@@ -138,8 +138,8 @@ def enable(
     as_json: JsonOption = False,
 ) -> None:
     """Allow a disabled key to be used again."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import run_key_operation
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
     raise typer.Exit(run_key_operation(options, key, "EnableKey", "enabled", as_json=as_json))
@@ -156,8 +156,8 @@ def allow_action_in_key_policy(
     as_json: JsonOption = False,
 ) -> None:
     """Allow yourself to shred or suspend a key, by changing its policy. kms:* does not include these actions."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import allow_action
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import allow_action
 
     raise typer.Exit(allow_action(ConnectionOptions(profile, region, data), key, action, as_json=as_json))
 
@@ -173,8 +173,8 @@ def shred(
     as_json: JsonOption = False,
 ) -> None:
     """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks for confirmation."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import shred_key
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import shred_key
 
     raise typer.Exit(shred_key(ConnectionOptions(profile, region, data), key, confirmed=yes, as_json=as_json))
 
@@ -200,8 +200,8 @@ def suspend(
 
     Asks you to confirm.
     """
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import suspend_key_by_exporting_it, suspend_with_public_key
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import suspend_key_by_exporting_it, suspend_with_public_key
 
     file = _choose_one_file(sealed_key, public_key, "--public-key")
     run = suspend_key_by_exporting_it if public_key is None else suspend_with_public_key
@@ -224,8 +224,8 @@ def reinstate(
     as_json: JsonOption = False,
 ) -> None:
     """Make a suspended key usable again."""
-    from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import reinstate_key
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_changes import reinstate_key
 
     file, options = _choose_one_file(sealed_key, private_key, "--private-key"), ConnectionOptions(profile, region, data)
     raise typer.Exit(reinstate_key(options, key, file, is_private_key=sealed_key is None, as_json=as_json))

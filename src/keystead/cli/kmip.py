@@ -103,8 +103,8 @@ def create_key(
     as_json: JsonOption = False,
 ) -> None:
     """Create a named AES key for a client that does not create its own, such as Ceph, and print its ID."""
-    from keystead.admin.client.connection import ConnectionOptions
     from keystead.admin.kmip.create_key import create_named_key
+    from keystead.client.connection import ConnectionOptions
 
     if bits not in _AES_KEY_BITS:
         raise UsageError(f"{bits} bits is not a valid AES key size", "set --bits to 128, 192 or 256")

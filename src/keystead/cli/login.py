@@ -46,10 +46,10 @@ def login(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Sign in with your identity provider and print role credentials. Use --json for AWS credential_process."""
-    from keystead.admin.login.aws_profile import find_ca_bundle
-    from keystead.admin.login.command import LoginOptions
-    from keystead.admin.login.command import login as sign_in
-    from keystead.admin.login.provider import OidcClient
+    from keystead.client.login.aws_profile import find_ca_bundle
+    from keystead.client.login.command import LoginOptions
+    from keystead.client.login.command import login as sign_in
+    from keystead.client.login.provider import OidcClient
 
     options = LoginOptions(
         role=role,

@@ -1,6 +1,6 @@
 """Terminal output for commands and supervised processes, and the exit statuses of commands.
 
-Everything that commands print goes through this module or ``admin.output.rich_console``. Lines often contain untrusted
+Everything that commands print goes through this module or ``output.rich_console``. Lines often contain untrusted
 text, such as names and server errors. Terminal control characters are therefore escaped, and no line can contain a line
 break.
 

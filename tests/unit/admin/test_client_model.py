@@ -11,7 +11,7 @@ from botocore import xform_name
 from botocore.awsrequest import AWSResponse
 from botocore.session import Session
 
-from keystead.admin.client_model import write_model
+from keystead.client.client_model import write_model
 from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 

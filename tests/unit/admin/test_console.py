@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.output.formatting import (
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.formatting import (
     create_console,
     create_table,
     format_command,
@@ -15,7 +16,6 @@ from keystead.admin.output.formatting import (
     format_time,
     style_text,
 )
-from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 @pytest.mark.parametrize("moment", [2**53 - 1, -(10**17), 10**400])

@@ -95,7 +95,9 @@ sys.argv[1:] = ["domain", "--help"]
 main()
 """)
     assert "keystead.cli.domain" in loaded
-    assert {name for name in loaded if name.startswith(("keystead.admin", "keystead.services"))} == set()
+    assert {
+        name for name in loaded if name.startswith(("keystead.admin", "keystead.client", "keystead.services"))
+    } == set()
     assert "cryptography" not in loaded
 
 

@@ -83,7 +83,7 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "host/synchronous_files.py",
         "admin/backup/archive.py",
         "admin/backup/create.py",
-        "admin/client/output_file.py",  # a user's file, not the service's own
+        "client/output_file.py",  # a user's file, not the service's own
         "admin/provision/database_users.py",
         "admin/provision/database_setup.py",
         "admin/provision/install_files.py",

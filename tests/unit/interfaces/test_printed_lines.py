@@ -32,6 +32,10 @@ def test_no_printed_line_has_a_line_break() -> None:
     assert find_prints_with_line_breaks(
         'print_lines(f"{a}\\n" if b else c)\nterminal.print_lines(*a.split("\\n"))'
     ) == [1]
-    files = [path for part in ("admin", "bootstrap", "cli", "host") for path in (SOURCE / part).rglob("*.py")]
+    files = [
+        path
+        for part in ("admin", "bootstrap", "cli", "client", "host", "output")
+        for path in (SOURCE / part).rglob("*.py")
+    ]
     found = {str(path): find_prints_with_line_breaks(path.read_text()) for path in files}
     assert {path: lines for path, lines in found.items() if lines} == {}

@@ -16,7 +16,6 @@ import msgspec
 
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.output.formatting import format_time, parse_duration
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
@@ -29,6 +28,7 @@ from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refus
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
 from keystead.identifiers import is_key_id, parse_arn
+from keystead.output.formatting import format_time, parse_duration
 from keystead.services.archiver.archives import Archive
 
 _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")

@@ -6,10 +6,10 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.audit.trails import AuditFilterOptions, find_trails, parse_filter, require_intact_trails
-from keystead.admin.output.formatting import create_console, create_table, format_csv_line, format_time
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import system, terminal
+from keystead.output.formatting import create_console, create_table, format_csv_line, format_time
 
 _HEADINGS = ("hour", "account", "key", "service", "operation", "uses", "failed")
 

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.output.formatting import format_command
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
     has_usable_hsm,
@@ -18,6 +17,7 @@ from keystead.core.domain.backup_secrets import (
 from keystead.core.domain.state import DomainState, RootSecretStorageKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
+from keystead.output.formatting import format_command
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"

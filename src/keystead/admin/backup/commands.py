@@ -16,7 +16,6 @@ from keystead.admin.backup import advice
 from keystead.admin.backup.archive import Manifest, unpack_archive
 from keystead.admin.backup.create import copy_repository, create_backup, find_needed_domain_keys, verify_domain
 from keystead.admin.backup.replay import ReplayOptions, ReplayReport, replay_changes
-from keystead.admin.output.formatting import format_command, format_start_command, format_time
 from keystead.core import journal
 from keystead.core.domain.state import DomainState, MemberRole, RootSecretStorageKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
@@ -33,6 +32,7 @@ from keystead.host.data_directory import (
 from keystead.host.safe_paths import resolve_private_directory, resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command, format_start_command, format_time
 from keystead.persistence.engine import is_postgresql_url, open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal

@@ -18,7 +18,6 @@ from keystead.admin.backup.continuous_files import (
     write_state_file,
 )
 from keystead.admin.backup.replay import ReplayOptions
-from keystead.admin.output.formatting import format_command
 from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
@@ -28,6 +27,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness

@@ -8,11 +8,11 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.continuous_files import read_failure_reason, read_foreign_origin
-from keystead.admin.output.formatting import format_command, format_elapsed
 from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.output.formatting import format_command, format_elapsed
 from keystead.services.coordinator.continuous_backup import state_files
 
 MAX_LAG_SECONDS: Final = 60

@@ -3,8 +3,8 @@
 import msgspec
 
 from keystead.admin.backup import advice
-from keystead.admin.output.formatting import format_elapsed
 from keystead.core.domain.state import DomainState
+from keystead.output.formatting import format_elapsed
 from keystead.persistence.backups import read_last_backup_content
 from keystead.persistence.database import Database
 from keystead.persistence.rotations import read_last_backup

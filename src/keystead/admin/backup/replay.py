@@ -19,7 +19,6 @@ import msgspec
 from keystead.admin.backup.archive import Manifest
 from keystead.admin.backup.continuous_files import read_state_file
 from keystead.admin.backup.replay_files import BackupFileUpdater, ReplayStoppedError
-from keystead.admin.output.formatting import format_time
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import (
@@ -45,6 +44,7 @@ from keystead.errors import (
 )
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
+from keystead.output.formatting import format_time
 from keystead.persistence import engine, sqlite
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.journal import SqlJournal

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final, TypeGuard
 
 from keystead.admin.domain.changes import require_no_hsm_key_loss
-from keystead.admin.output.formatting import format_command
 from keystead.core.domain import hosts
 from keystead.core.domain.change_preview import format_short_id
 from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainChange, RemoveHost, RemoveMember
@@ -19,6 +18,7 @@ from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
 from keystead.host import service_names
+from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path

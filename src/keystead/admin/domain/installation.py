@@ -80,7 +80,7 @@ def install_approved_request(
 
 
 async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[str]) -> InstalledDomainVersion:
-    from keystead.admin.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
+    from keystead.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
 
     with show_spinner("creating the domain token and installing it on all members"):
         submission = sign_request_to_install_token(

@@ -12,7 +12,6 @@ from msgspec import structs
 from keystead import errors
 from keystead.admin.domain import changes, documents, peers
 from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
-from keystead.admin.output.formatting import format_command
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
 from keystead.core.protocols.module_session.messages import (
@@ -32,6 +31,7 @@ from keystead.host.service_names import (
     write_module_list,
 )
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_lines, print_message
+from keystead.output.formatting import format_command
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.state import module_file

@@ -6,13 +6,13 @@ import msgspec
 
 from keystead.admin.domain import files, requests, signing
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.output.formatting import format_command
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, RecoverDomain
 from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState
 from keystead.errors import UsageError
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.formatting import format_command
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.primitives.randomness import SystemRandomness
 

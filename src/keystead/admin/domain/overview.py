@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
-from keystead.admin.output.formatting import create_console, create_table, format_elapsed, style_text
 from keystead.core.domain import change_preview, rule_syntax, succession
 from keystead.core.domain.state import DomainState
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
@@ -17,6 +16,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_addre
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.identifiers import ModuleId
+from keystead.output.formatting import create_console, create_table, format_elapsed, style_text
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 

@@ -7,7 +7,6 @@ from typing import TypeAlias
 import msgspec
 
 from keystead.admin.domain import documents, files, host_removal, installation, peers, signing
-from keystead.admin.output.formatting import create_console, format_command, format_time, parse_duration
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.change_preview import (
     ChangePreview,
@@ -23,6 +22,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnav
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
+from keystead.output.formatting import create_console, format_command, format_time, parse_duration
 from keystead.persistence.domain_directory import DomainDirectory, read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 

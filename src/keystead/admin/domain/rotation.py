@@ -9,13 +9,13 @@ import msgspec
 
 from keystead.admin.domain.documents import enter_data_directory
 from keystead.admin.domain.signing import load_human_operator_key
-from keystead.admin.output.formatting import create_console, format_elapsed, style_text
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
+from keystead.output.formatting import create_console, format_elapsed, style_text
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 
@@ -164,7 +164,7 @@ def _format_rate(report: RotationReport) -> str:
 
 async def _follow_progress() -> RotationStatus:
     """Show progress until the rotation finishes or needs an operator; return its last status."""
-    from keystead.admin.output.rich_console import create_progress_bar  # noqa: PLC0415 - rich is slow to import
+    from keystead.output.rich_console import create_progress_bar  # noqa: PLC0415 - rich is slow to import
 
     with create_progress_bar() as progress:
         bar = progress.add_task("rewrapped", total=None, pace="")

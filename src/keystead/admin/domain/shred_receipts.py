@@ -8,7 +8,6 @@ import msgspec
 from keystead import errors
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
-from keystead.admin.output.formatting import create_console, format_time, style_text
 from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
@@ -18,6 +17,7 @@ from keystead.core.protocols.module_session.messages import ShreddingReceiptResp
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId
+from keystead.output.formatting import create_console, format_time, style_text
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader

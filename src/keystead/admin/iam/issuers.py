@@ -16,7 +16,6 @@ from keystead.admin.iam.principals import (
     read_identity_store,
     read_text,
 )
-from keystead.admin.output.formatting import create_console, create_table, format_multiline_cell
 from keystead.core.identities import fetch_report, issuers
 from keystead.core.identities.revocations import add_revocation
 from keystead.core.identities.store import IdentityStore
@@ -28,6 +27,7 @@ from keystead.host.config import production
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import AccountId
+from keystead.output.formatting import create_console, create_table, format_multiline_cell
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 

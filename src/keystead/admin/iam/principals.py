@@ -14,14 +14,6 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
-from keystead.admin.output.credentials import ProcessCredentials, print_credentials
-from keystead.admin.output.formatting import (
-    create_console,
-    create_table,
-    format_command,
-    format_multiline_cell,
-    print_fields,
-)
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.managed_policies import resolve_all_managed_policies
@@ -34,6 +26,14 @@ from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, 
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.credentials import ProcessCredentials, print_credentials
+from keystead.output.formatting import (
+    create_console,
+    create_table,
+    format_command,
+    format_multiline_cell,
+    print_fields,
+)
 from keystead.persistence.engine import is_postgresql_url
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME

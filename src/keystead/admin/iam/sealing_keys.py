@@ -14,11 +14,11 @@ from keystead.admin.iam.principals import (
     read_identity_store,
     translate_store_errors,
 )
-from keystead.admin.output.formatting import format_command
 from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder

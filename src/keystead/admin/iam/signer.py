@@ -5,9 +5,9 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.iam.principals import register_signer_key
-from keystead.admin.output.credentials import ProcessCredentials, print_credentials
 from keystead.core.identities.signer_public_key import format_signer_public_key
 from keystead.host.terminal import print_message
+from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.primitives.client_key_derivation import derive_public_key
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from keystead.admin.domain import files
 from keystead.admin.iam.principals import lock_identity_store, read_identity_store
 from keystead.admin.kmip.server import ServerDescription, describe_server
-from keystead.admin.output.formatting import create_console, create_table, print_fields
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.principals import ClientCertificate, Identities, Identity
 from keystead.core.identities.session import format_iso_time
@@ -20,6 +19,7 @@ from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import create_console, create_table, print_fields
 from keystead.primitives.client_certificates import (
     could_be_mistaken_for_issuer,
     create_client_certificate,

@@ -3,8 +3,8 @@
 from contextlib import suppress
 from pathlib import Path
 
-from keystead.admin.client.connection import ConnectionOptions, choose_data_directory, connect
 from keystead.admin.iam.principals import read_identity_store
+from keystead.client.connection import ConnectionOptions, choose_data_directory, connect
 from keystead.core.kmip.creation import encode_new_aes_key_metadata
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError

@@ -16,8 +16,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin.login.http_requests import send_request
-from keystead.admin.output.formatting import format_command
+from keystead.client.login.http_requests import send_request
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.key_requests import build_decrypt_request
 from keystead.core.objects.requests import ObjectName
@@ -28,6 +27,7 @@ from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.formatting import format_command
 from keystead.primitives.secret import Secret
 from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.object_store import ObjectStore

@@ -15,7 +15,6 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
-from keystead.admin.output.formatting import format_command
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
@@ -23,6 +22,7 @@ from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.core.text import to_utf8
 from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
 from keystead.host import system, terminal
+from keystead.output.formatting import format_command
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")

@@ -11,7 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import systemd_units
 from keystead.admin.provision.database_setup import DATABASE_AGENT_CONFIG_FILE, DATABASE_SERVER_UNIT, require_patroni
 from keystead.core.database_health import (
@@ -27,6 +26,7 @@ from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.output.formatting import format_command
 from keystead.services.database import files, patroni
 
 STEP_TIMEOUT_SECONDS: Final = 180.0

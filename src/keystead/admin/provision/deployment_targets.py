@@ -10,7 +10,6 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import msgspec
 
-from keystead.admin.output import formatting
 from keystead.admin.provision import install_files, kubernetes, storage_setup, systemd_units, up
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
@@ -22,6 +21,7 @@ from keystead.host.data_directory import Installation
 from keystead.host.listener import format_url
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostClock, HostDisk
+from keystead.output import formatting
 from keystead.persistence import sqlite
 from keystead.persistence.copying import move_to_postgresql
 from keystead.primitives.certificates import create_self_signed

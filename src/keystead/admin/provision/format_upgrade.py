@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.domain.documents import enter_data_directory
-from keystead.admin.output.formatting import create_console, create_table, format_command
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
@@ -18,6 +17,7 @@ from keystead.host.endpoint import is_development_data_directory
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
+from keystead.output.formatting import create_console, create_table, format_command
 from keystead.persistence import engine
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.transport.clients.coordinator_client import fetch_format_levels

@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 import keystead
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import database_upgrade, database_users, systemd_units
 from keystead.admin.provision.database_setup import DATABASE_SERVER_UNIT
 from keystead.admin.status.health import query_health
@@ -28,6 +27,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
 
 PREVIOUS_UNITS_DIRECTORY: Final = production.STATE_DIRECTORY / "former-units"

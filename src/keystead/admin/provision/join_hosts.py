@@ -13,7 +13,6 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import production_host
 from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
@@ -35,6 +34,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Instal
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey

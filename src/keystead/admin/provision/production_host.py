@@ -18,7 +18,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.domain import files
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import database_setup, install_files, manual_install, storage_setup, systemd_units, up
 from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
@@ -33,6 +32,7 @@ from keystead.host.plan import StartupPlan
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
+from keystead.output.formatting import format_command
 from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 

@@ -4,13 +4,13 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import systemd_units
 from keystead.admin.status.health import HealthReport, query_health
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.config import production
 from keystead.host.config.service_table import SERVICES
 from keystead.host.terminal import print_message
+from keystead.output.formatting import format_command
 
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2

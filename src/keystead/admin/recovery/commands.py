@@ -14,7 +14,6 @@ import msgspec
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.requests import RequestOptions, write_request
-from keystead.admin.output.formatting import format_command, format_start_command
 from keystead.admin.recovery.member import (
     RecoveryMember,
     create_recovery_member,
@@ -36,6 +35,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Refusal,
 from keystead.host import data_directory, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import ModuleId
+from keystead.output.formatting import format_command, format_start_command
 from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives import process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness

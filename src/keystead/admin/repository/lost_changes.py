@@ -13,7 +13,6 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.output.formatting import format_command, format_time
 from keystead.admin.repository import recovery_safeguards
 from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
@@ -22,6 +21,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Reposi
 from keystead.host.data_directory import RECOVERY_COPY_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.output.formatting import format_command, format_time
 from keystead.persistence import lost_changes, sqlite
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context

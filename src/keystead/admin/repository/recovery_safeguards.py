@@ -8,7 +8,6 @@ from tempfile import TemporaryDirectory
 from keystead.admin.backup.continuous_files import read_state_file
 from keystead.admin.backup.create import copy_repository, list_held_domain_keys
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.output.formatting import format_command
 from keystead.admin.status.next_steps import Problem
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, OperatorError
@@ -16,6 +15,7 @@ from keystead.host.config import production
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import resolve_private_directory
 from keystead.host.system import fsync_directory
+from keystead.output.formatting import format_command
 from keystead.persistence import lost_changes
 from keystead.persistence.database import Queries
 from keystead.services.coordinator.continuous_backup import state_files

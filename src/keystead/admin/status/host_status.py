@@ -15,7 +15,6 @@ from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
-from keystead.admin.output.formatting import create_console, create_table, format_command
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import database_servers, next_steps, service_checks
 from keystead.admin.status.database_servers import ServerReport
@@ -41,6 +40,7 @@ from keystead.host.endpoint import (
     read_endpoint_file,
 )
 from keystead.host.system import HostClock
+from keystead.output.formatting import create_console, create_table, format_command
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata

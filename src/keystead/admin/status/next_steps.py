@@ -6,7 +6,6 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import systemd_units
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
@@ -15,6 +14,7 @@ from keystead.errors import RepositoryError
 from keystead.host import service_names
 from keystead.host.data_directory import LOG_DIRECTORY
 from keystead.host.endpoint import SHARED_USER_ISOLATION
+from keystead.output.formatting import format_command
 
 _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     "modules": ("no security module answers", "see the modules below, and never delete their files"),

@@ -11,12 +11,12 @@ from typing import BinaryIO, Final
 import msgspec
 
 from keystead import errors
-from keystead.admin.client import messages
-from keystead.admin.client.connection import ConnectionOptions, connect
-from keystead.admin.client.key_names import expand_key_name
-from keystead.admin.client.output_file import create_output_file
-from keystead.admin.output.rich_console import create_transfer_progress_bar
+from keystead.client import messages
+from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.key_names import expand_key_name
+from keystead.client.output_file import create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
+from keystead.output.rich_console import create_transfer_progress_bar
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 _MIN_BYTES_FOR_PROGRESS_BAR: Final = 4 * 1024 * 1024

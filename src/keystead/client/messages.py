@@ -12,7 +12,7 @@ from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
 from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
 from aws_encryption_sdk.structures import DataKey, MasterKeyInfo
 
-from keystead.admin.client.kms_client import KmsClient
+from keystead.client.kms_client import KmsClient
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 
 _FRAME_BYTES: Final = 256 * 1024

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from keystead import errors
-from keystead.admin.client.connection import ConnectionOptions, connect
-from keystead.admin.client.key_names import build_new_alias, resolve_key
-from keystead.admin.client.key_reports import build_report
-from keystead.admin.client.output_file import create_output_file, require_unused_path
+from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.key_names import build_new_alias, resolve_key
+from keystead.client.key_reports import build_report
+from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.core.text import decode_text
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
 
 if TYPE_CHECKING:
-    from keystead.admin.client.kms_client import KmsClient
+    from keystead.client.kms_client import KmsClient
 
 _PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
     "shred": ("keystead:ShredKey",),

@@ -3,10 +3,10 @@
 from http import HTTPStatus
 from typing import Final
 
-from keystead.admin.login.http_requests import send_form_request
-from keystead.admin.output.credentials import ProcessCredentials
+from keystead.client.login.http_requests import send_form_request
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.errors import ForbiddenError, OperatorError, ServiceError
+from keystead.output.credentials import ProcessCredentials
 
 _TOKEN_ERROR_CODES: Final = ("ExpiredTokenException", "IDPRejectedClaim", "InvalidIdentityToken")
 

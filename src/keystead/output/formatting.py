@@ -84,7 +84,7 @@ def format_start_command(data: Path) -> str:
 
 def create_console() -> "Console":
     """Return a console that prints strings literally and does not wrap lines."""
-    from keystead.admin.output.rich_console import PlainConsole  # noqa: PLC0415 - see above
+    from keystead.output.rich_console import PlainConsole  # noqa: PLC0415 - see above
 
     return PlainConsole()
 

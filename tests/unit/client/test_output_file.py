@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from keystead.admin.client.output_file import create_output_file
+from keystead.client.output_file import create_output_file
 from keystead.errors import ForbiddenError
 
 

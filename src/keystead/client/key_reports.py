@@ -5,14 +5,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from keystead.admin.client.connection import ConnectionOptions, connect
-from keystead.admin.client.key_names import ALIAS_PREFIX, expand_key_name
-from keystead.admin.output import formatting
+from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.errors import ServiceError
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output import formatting
 
 if TYPE_CHECKING:
-    from keystead.admin.client.kms_client import KmsClient
+    from keystead.client.kms_client import KmsClient
 
 _SEARCH_PAGE_SIZE: Final = 100
 

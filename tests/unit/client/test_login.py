@@ -12,11 +12,11 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from keystead.admin.login import device
-from keystead.admin.login.aws_profile import find_ca_bundle
-from keystead.admin.login.http_requests import require_secure_url
-from keystead.admin.login.provider import OidcClient, fetch_provider_metadata
 from keystead.cli.app import run_cli
+from keystead.client.login import device
+from keystead.client.login.aws_profile import find_ca_bundle
+from keystead.client.login.http_requests import require_secure_url
+from keystead.client.login.provider import OidcClient, fetch_provider_metadata
 from keystead.core.identities.session import format_iso_time
 from keystead.errors import ForbiddenError
 from keystead.host.system import HostClock

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import msgspec
 
-from keystead.admin.client.connection import ConnectionOptions, create_client
-from keystead.admin.web_console.server import ConsoleServer
-from keystead.admin.web_console.sessions import SessionStore
+from keystead.client.connection import ConnectionOptions, create_client
+from keystead.client.web_console.server import ConsoleServer
+from keystead.client.web_console.sessions import SessionStore
 from keystead.errors import OperatorError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_message, try_print_lines

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.login.http_requests import require_secure_url, send_form_request
+from keystead.client.login.http_requests import require_secure_url, send_form_request
 from keystead.core.ports import Randomness
 from keystead.errors import ForbiddenError
 from keystead.primitives.digest import sha256

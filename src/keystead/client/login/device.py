@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.login import provider as providers
-from keystead.admin.login.http_requests import send_form_request
+from keystead.client.login import provider as providers
+from keystead.client.login.http_requests import send_form_request
 from keystead.core.ports import Randomness
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.terminal import print_to_terminal

@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.login import browser, device
-from keystead.admin.login.cache import LoginCache
-from keystead.admin.login.provider import OidcClient, ProviderMetadata, TokenAnswer
+from keystead.client.login import browser, device
+from keystead.client.login.cache import LoginCache
+from keystead.client.login.provider import OidcClient, ProviderMetadata, TokenAnswer
 from keystead.errors import ForbiddenError, OperatorError, UnreachableError
 from keystead.host.terminal import print_json
 

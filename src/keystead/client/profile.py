@@ -9,7 +9,7 @@ from botocore.auth import AUTH_TYPE_MAPS
 from botocore.config import Config
 from botocore.session import Session
 
-from keystead.admin.login.http_requests import require_secure_url
+from keystead.client.login.http_requests import require_secure_url
 from keystead.errors import ForbiddenError, NotFoundError
 
 SETUP_ADVICE: Final = 'choose a configured --profile, or on the Keystead host run: eval "$(keystead env)"'

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.admin.login import browser, device, http_requests
-from keystead.admin.login import provider as providers
+from keystead.client.login import browser, device, http_requests
+from keystead.client.login import provider as providers
 from keystead.errors import ForbiddenError, OperatorError
 
 CLIENT = SimpleNamespace(issuer="https://id.invalid", ca_bundle=None)

@@ -24,8 +24,8 @@ from keystead.host.safe_paths import require_own_directory
 from keystead.host.terminal import print_message
 
 if TYPE_CHECKING:
-    from keystead.admin.client.kms_client import KmsClient
-    from keystead.admin.client.profile import AwsProfile
+    from keystead.client.kms_client import KmsClient
+    from keystead.client.profile import AwsProfile
 
 CLIENT_PACKAGES: Final = ("aws-encryption-sdk", "botocore", "six")
 """The packages of the ``client`` extra."""
@@ -99,8 +99,8 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     require_packages("botocore")
     from botocore.credentials import Credentials  # noqa: PLC0415 - see above
 
-    from keystead.admin.client.kms_client import KmsClient  # noqa: PLC0415
-    from keystead.admin.client.profile import SETUP_ADVICE, AwsProfile  # noqa: PLC0415
+    from keystead.client.kms_client import KmsClient  # noqa: PLC0415
+    from keystead.client.profile import SETUP_ADVICE, AwsProfile  # noqa: PLC0415
 
     profile = AwsProfile(options.profile)
     if profile.credentials is not None:

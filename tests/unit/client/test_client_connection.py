@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.client import connection
-from keystead.admin.client.connection import ConnectionOptions, connect
+from keystead.client import connection
+from keystead.client.connection import ConnectionOptions, connect
 from keystead.errors import OperatorError
 from keystead.host import endpoint
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 from keystead.errors import UsageError
 
 if TYPE_CHECKING:
-    from keystead.admin.client.kms_client import KmsClient
+    from keystead.client.kms_client import KmsClient
 
 ALIAS_PREFIX: Final = "alias/"
 _KEY_ID_PATTERN: Final = re.compile(r"(arn:.*:key/)?([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|mrk-[0-9a-f]{32})")

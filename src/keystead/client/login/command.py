@@ -8,16 +8,16 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.login import browser, device
-from keystead.admin.login import provider as providers
-from keystead.admin.login.cache import LoginCache, get_cache_directory, lock_cache
-from keystead.admin.login.http_requests import require_secure_url
-from keystead.admin.login.provider import OidcClient, ProviderMetadata, TokenAnswer, parse_id_token
-from keystead.admin.login.role import RoleDenied, TokenRefused, assume_role
-from keystead.admin.login.waiter import PendingSignIn, wait_for_sign_in
-from keystead.admin.output.credentials import ProcessCredentials, print_credentials
+from keystead.client.login import browser, device
+from keystead.client.login import provider as providers
+from keystead.client.login.cache import LoginCache, get_cache_directory, lock_cache
+from keystead.client.login.http_requests import require_secure_url
+from keystead.client.login.provider import OidcClient, ProviderMetadata, TokenAnswer, parse_id_token
+from keystead.client.login.role import RoleDenied, TokenRefused, assume_role
+from keystead.client.login.waiter import PendingSignIn, wait_for_sign_in
 from keystead.errors import OperatorError
 from keystead.host.system import HostClock
+from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.primitives.randomness import SystemRandomness
 
 _MIN_CREDENTIALS_LIFETIME_SECONDS: Final = 900

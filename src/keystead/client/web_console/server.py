@@ -10,8 +10,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from keystead.admin.login.http_requests import HttpResponse
-from keystead.admin.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
+from keystead.client.login.http_requests import HttpResponse
+from keystead.client.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import OperatorError, ServiceError
 from keystead.host.terminal import try_print_message

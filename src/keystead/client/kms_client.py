@@ -12,7 +12,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.httpsession import URLLib3Session
 from botocore.utils import get_environ_proxies
 
-from keystead.admin.login.http_requests import HttpResponse, require_secure_url
+from keystead.client.login.http_requests import HttpResponse, require_secure_url
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX

@@ -16,7 +16,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
 
-from keystead.admin.login import provider as providers
+from keystead.client.login import provider as providers
 from keystead.core.ports import Randomness
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.terminal import print_to_terminal

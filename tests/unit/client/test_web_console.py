@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import web_console
-from keystead.admin.login.http_requests import HttpResponse
-from keystead.admin.web_console import sessions
-from keystead.admin.web_console.server import ALLOWED_OPERATIONS, MAX_BODY_BYTES, ConsoleServer
+from keystead.client import web_console
+from keystead.client.login.http_requests import HttpResponse
+from keystead.client.web_console import sessions
+from keystead.client.web_console.server import ALLOWED_OPERATIONS, MAX_BODY_BYTES, ConsoleServer
 from keystead.core.keys.specs import ALGORITHMS
 from keystead.core.operations.table import OPERATIONS as TABLE
 from keystead.errors import UnreachableError
