@@ -202,13 +202,60 @@ def test_a_standby_that_was_reverted_to_a_snapshot_rejoins_and_never_replaces_a_
     position = read_patroni_status(primary)["xlog"]["location"]
     wait_until(lambda: read_patroni_cluster_position(primary) >= position)
     site.network.unplug(reverted.name)
-    take_host_down(site, primary)
+    take_host_down(site, site.hosts.pop(primary.name))
     revert_to_snapshot(site, reverted)
     wait_until(lambda: "primary" in read_standings(ahead).values())
     assert read_standings(ahead)[ahead.name] == "primary"
     wait_until(lambda: get_outcome(site.create_client(ahead.name).create_key) == "served")
     for ciphertext in ciphertexts:
         ciphertext.require_decrypted()
+
+
+@pytest.mark.parametrize("standing", ["primary", "standby"])
+def test_the_last_host_decrypts_in_emergency_mode_until_a_primary_returns(site: Site, standing: str) -> None:
+    hosts = own_database.set_up_three_hosts(site)
+    own_database.wait_for_service_users(site)
+    last = wait_for_healthy_cluster(site)[standing]
+    client = site.create_client(last.name, retries=SINGLE_ATTEMPT_RETRIES)
+    key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
+    sealed = client.encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
+    wait_until(lambda: query(last, "SELECT count(*) FROM keys") == "1")
+    (turning_on,) = pages.read_commands(PAGE, "Decrypt while most hosts are down")
+    assert "has a primary" in last.try_run(f"{turning_on} --yes").stderr
+
+    def require_only_decryption() -> None:
+        assert retry_until_success(lambda: client.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"old"
+        assert [listed["KeyId"] for listed in client.list_keys()["Keys"]] == [key]
+        assert get_outcome(client.encrypt, KeyId=key, Plaintext=b"new") == "KMSInternalException"
+        assert "emergency mode is on" in joining.wait_for_status(last, "keys can only decrypt")
+
+    for host in hosts:
+        take_host_down(site, host)
+    bring_host_back(site, last)
+    assert joining.find_printed_command(joining.wait_for_status(last, "emergency"), "keystead host") == turning_on
+    assert "may lack recent changes" in last.try_run(turning_on).stderr
+    assert not last.run(f"find {PUBLIC_DIRECTORY} -name emergency")
+    last.run(f"{turning_on} --yes")
+    require_only_decryption()
+
+    last.lose_power()
+    last.boot()
+    require_only_decryption()
+    last.run("keystead host emergency off")
+    wait_until(lambda: get_outcome(client.decrypt, CiphertextBlob=sealed) == "KMSInternalException")
+    last.run(f"{turning_on} --yes")
+    audited = last.run(f"keystead audit show {DATA_OPTION}")
+    assert (audited.count("emergency-on"), audited.count("emergency-off")) == (2, 1)
+
+    for host in hosts:
+        if host is not last:
+            bring_host_back(site, host)
+    wait_for_healthy_cluster(site)
+    wait_until(lambda: "a primary is back" in last.run("journalctl --unit keystead-database"))
+    assert not last.run(f"find {PUBLIC_DIRECTORY} -name emergency")
+    retry_until_success(lambda: client.encrypt(KeyId=key, Plaintext=b"new"))
+    retry_until_success(lambda: client.disable_key(KeyId=key))
+    last.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA_OPTION}")
 
 
 def is_etcd_leader(host: Machine) -> bool:

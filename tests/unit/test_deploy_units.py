@@ -109,7 +109,7 @@ def parse(path: Path) -> Unit:
     """Return the values of each key of each section in order; fail on any line that is not exactly a part of a unit."""
     unit: Unit = {}
     section = ""
-    for line in path.read_text(encoding="ascii").splitlines():
+    for line in path.read_text(encoding="ascii").replace("\\\n", " ").splitlines():
         if not line or line.startswith("#"):
             continue
         if header := re.fullmatch(r"\[([A-Z][a-z]+)\]", line):

@@ -24,6 +24,7 @@ from keystead.persistence.domain_directory import DomainDirectory, read_data_for
 from keystead.persistence.postgresql import PostgresqlDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.database.agent import Agent
+from keystead.services.database.emergency_end import end_emergency_mode_when_due
 from keystead.services.database.files import OWN_ADDRESS_AND_CERTIFICATES_FILE, DatabaseDirectories
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import DISK_STATUS_REQUEST
@@ -82,6 +83,9 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
             agent.fail_over_when_primary_stalls(server),
             agent.etcd_repairer.run(agent.list_hosts),
             agent.remove_expired_data_directories(clock, reader),
+            end_emergency_mode_when_due(
+                folders.public, lambda: "primary" in agent.monitor.standings.values(), clock, log
+            ),
             agent.monitor.watch_servers(agent.list_hosts),
             agent.monitor.watch_disks(
                 lambda: domain.list_other_database_agents() if domain.do_all_hosts_support_queries() else {}

@@ -18,6 +18,7 @@ from keystead.cli import (
     domain,
     files,
     host,
+    host_emergency,
     host_service,
     key,
     kmip,
@@ -86,6 +87,7 @@ app.command()(host.up)
 app.command()(host.init)
 app.command()(host.join)
 host.app.add_typer(host_service.app)
+host.app.add_typer(host_emergency.app)
 
 
 @app.command("env")

@@ -84,14 +84,17 @@ class ReplicationLagTracker:
         }
         return sorted(timelines, key=lambda name: -(timelines[name] or 0))
 
-    def list_readable_standbys(self, now: float) -> list[str]:
-        """Return the standbys that may be read, most advanced first; none while there is a primary."""
+    def list_readable_standbys(self, now: float, *, is_emergency: bool = False) -> list[str]:
+        """Return the standbys that may be read, most advanced first; none while there is a primary.
+
+        In emergency mode, every standby that responds may be read, however many changes it lacks.
+        """
         if self.list_primaries(now):
             return []
         offsets = {
             name: server.position.offset
             for name, server in self._select_responsive(now).items()
-            if server.complete is not None and now - server.complete.time < self._max_lag_seconds
+            if is_emergency or (server.complete is not None and now - server.complete.time < self._max_lag_seconds)
         }
         return sorted(offsets, key=lambda name: -offsets[name])
 

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import structs
 
 from keystead import errors
+from keystead.core import emergency_mode
 from keystead.core.backoff import Backoff
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
@@ -173,12 +174,14 @@ class RequestExecutor:
             PeerUnavailable: no module responded.
         """
         voucher = admitted.authenticated.voucher
+        self._reject_unless_served_now(admitted)
         # Changes bypass the cache, because a change computed from a stale record could not be written.
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
         for attempt in range(MAX_WRITE_ATTEMPTS):
             if located is None:
                 await ensure_task()
                 located = await self._records.locate(admitted)
+                self._reject_unless_served_now(admitted)  # emergency mode may have begun during the read
             item = _skip_completed_part_of_batch(located, done)
             outcome = await self._modules.submit(item, voucher, admitted.digest)
             if outcome.code == NOT_READY_ERROR_CODE:
@@ -206,6 +209,10 @@ class RequestExecutor:
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
+
+    def _reject_unless_served_now(self, admitted: AdmittedRequest) -> None:
+        if self._cache.standbys is not None and self._cache.standbys.is_in_emergency_mode():
+            emergency_mode.require_served_operation(admitted.operation.name)
 
     async def _are_records_durable(self, admitted: AdmittedRequest, located: RequestWithKeyRecords) -> bool:
         """Wait until a database failover can no longer lose the request's key records, and read them again.

@@ -39,6 +39,9 @@ class StandbyDatabases(Protocol):
     def are_in_use(self) -> bool:
         """Return whether ``reader`` currently reads from a standby."""
 
+    def is_in_emergency_mode(self) -> bool:
+        """Return whether standbys may be read however far they lag (``core.emergency_mode``)."""
+
 
 class RequestRateLimiter(Protocol):
     """Tracks each account's request rate against its quotas."""

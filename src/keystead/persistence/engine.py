@@ -46,16 +46,25 @@ def open_standbys(
     repository: str, database: Database, primary: Queries, clock: Clock, max_lag_seconds: float
 ) -> "PostgresqlStandbys | None":
     """Return a reader for the repository's standbys (see ``PostgresqlStandbys``); None if it has only one server."""
-    if not is_postgresql_url(repository) or max_lag_seconds <= 0:
+    if not is_postgresql_url(repository):
         return None
     from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
 
-    has_several = (
-        postgresql.url_refers_to_server_list_file(repository) or len(postgresql.list_server_urls(repository)) > 1
-    )
-    if not has_several or not isinstance(database, postgresql.PostgresqlDatabase):
+    # The built-in cluster's standbys are watched even if none may lag, because emergency mode reads them.
+    is_builtin = postgresql.find_server_list_file(repository) is not None
+    has_readable = is_builtin or (max_lag_seconds > 0 and len(postgresql.list_server_urls(repository)) > 1)
+    if not has_readable or not isinstance(database, postgresql.PostgresqlDatabase):
         return None
     return standbys.PostgresqlStandbys(repository, database, primary, clock, max_lag_seconds)
+
+
+def allow_standbys_in_emergency_mode(repository: str, clock: Clock) -> str:
+    """Return a location through which the repository can be read now, so that a service can start without a primary."""
+    if not is_postgresql_url(repository):
+        return repository
+    from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
+
+    return postgresql.allow_standbys(repository) if standbys.is_emergency_switch_on(repository, clock) else repository
 
 
 @asynccontextmanager

@@ -406,9 +406,15 @@ def build_connect_options(url: str) -> dict[str, Any]:
     return arguments
 
 
-def url_refers_to_server_list_file(url: str) -> bool:
-    """Return whether a URL has the parameter ``servers``, which names a file with one ``HOST:PORT`` per line."""
-    return "servers" in parse_qs(urlsplit(url).query)
+def find_server_list_file(url: str) -> Path | None:
+    """Return the file with one ``HOST:PORT`` per line that the URL's parameter ``servers`` names, if it has one."""
+    files = parse_qs(urlsplit(url).query).get("servers")
+    return None if files is None else Path(files[-1])
+
+
+def allow_standbys(url: str) -> str:
+    """Return a URL that also connects to servers that accept no writes."""
+    return f"{url}{'&' if '?' in url else '?'}target_session_attrs=any"
 
 
 def list_server_urls(url: str) -> list[str]:

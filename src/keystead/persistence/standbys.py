@@ -8,12 +8,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from keystead.core import emergency_mode
 from keystead.core.ports import Clock
 from keystead.core.standbys import ReplicationLagTracker, WalPosition
 from keystead.errors import RepositoryUnavailable
+from keystead.persistence import emergency_switch
 from keystead.persistence.database import Queries, Rows, Value
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.postgresql import PostgresqlDatabase, list_server_urls
+from keystead.persistence.postgresql import PostgresqlDatabase, allow_standbys, find_server_list_file, list_server_urls
 
 POLL_INTERVAL_SECONDS: Final = 0.25
 _HEDGE_DELAY_SECONDS: Final = 0.1
@@ -46,11 +48,18 @@ class PostgresqlStandbys(Queries):
         self._databases_by_url: dict[str, PostgresqlDatabase] = {}
         self._connected_primary: str | None = None
         """The primary that the database's connection pool is connected to."""
+        self._is_emergency_switch_on = is_emergency_switch_on(url, clock)
         self.reader = SqlKeyReader(self)
+        self.emergency_reader = SqlKeyReader(_EmergencyQueries(self, primary))
+        """Reads from a standby only in emergency mode, and otherwise from the primary."""
 
     def are_in_use(self) -> bool:
         """Return whether queries go to a standby now."""
-        return bool(self._servers.list_readable_standbys(self._clock.monotonic()))
+        return bool(self._list_readable_standbys())
+
+    def is_in_emergency_mode(self) -> bool:
+        """Return whether an operator has turned emergency mode on, and no primary responds."""
+        return self._is_emergency_switch_on and not self._servers.list_primaries(self._clock.monotonic())
 
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Run a query on the primary or, while there is no primary, on a standby, and return its rows.
@@ -94,6 +103,7 @@ class PostgresqlStandbys(Queries):
                 for url in servers - pollers.keys():
                     pollers[url] = tasks.create_task(self._poll_server(url))
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
+                self._is_emergency_switch_on = is_emergency_switch_on(self._url, self._clock)
                 if self.are_in_use() != was_reading_standby:
                     was_reading_standby = not was_reading_standby
                     report(was_reading_standby)
@@ -110,9 +120,7 @@ class PostgresqlStandbys(Queries):
                     self._connected_primary = primary
 
     async def _poll_server(self, url: str) -> None:
-        server = self._databases_by_url[url] = PostgresqlDatabase(
-            f"{url}{'&' if '?' in url else '?'}target_session_attrs=any"
-        )
+        server = self._databases_by_url[url] = PostgresqlDatabase(allow_standbys(url))
         try:
             while True:
                 queried_at = self._clock.monotonic()
@@ -133,4 +141,31 @@ class PostgresqlStandbys(Queries):
         """
         now = self._clock.monotonic()
         new = [server for server in self._servers.list_primaries(now)[:1] if server != self._connected_primary]
-        return self._servers.list_readable_standbys(now) or new or [None]
+        return self._list_readable_standbys() or new or [None]
+
+    def _list_readable_standbys(self) -> list[str]:
+        return self._servers.list_readable_standbys(self._clock.monotonic(), is_emergency=self._is_emergency_switch_on)
+
+
+class _EmergencyQueries(Queries):
+    """Queries that need the primary, except in emergency mode."""
+
+    def __init__(self, standbys: PostgresqlStandbys, primary: Queries) -> None:
+        self._standbys = standbys
+        self._primary = primary
+
+    async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+        """Run a query, and return its rows."""
+        source = self._standbys if self._standbys.is_in_emergency_mode() else self._primary
+        return await source.fetch(statement, values)
+
+    async def fetch_durable_rows(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+        """Run the query on the primary."""
+        return await self._primary.fetch_durable_rows(statement, values)
+
+
+def is_emergency_switch_on(url: str, clock: Clock) -> bool:
+    """Return whether emergency mode is turned on for the built-in cluster at this URL, and has not expired."""
+    server_list = find_server_list_file(url)
+    expires = None if server_list is None else emergency_switch.read_expiry(server_list.parent)
+    return emergency_mode.is_in_force(expires, clock.now())

@@ -76,6 +76,8 @@ def test_health_does_not_report_a_slow_service_as_stopped(capsys: pytest.Capture
 
 
 def test_only_modules_of_this_host_count_as_running() -> None:
-    members = ["host-a-module-1", "host-a-module-2", "host-b-module-1", "module-1", "module-11"]
+    members = ["host-a-module-1", "host-a-module-2", "host-b-module-1", "module-11"]
     with listen_silently("run/module-1.sock"):
-        assert service_checks.find_running_modules(members, ["host-b"]) == {"host-a-module-1", "module-1"}
+        assert service_checks.find_running_modules(members, ["host-b"]) == {"host-a-module-1"}
+        assert service_checks.find_running_modules(["module-1", "module-11"], []) == {"module-1"}
+        assert not service_checks.find_running_modules(members, []), "host-b has burned, and no link names it"

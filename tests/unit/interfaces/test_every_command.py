@@ -43,6 +43,8 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host invite": (("new.json", "--address", "host-a:7601", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host accept": (("none.json", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host password": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host emergency on": (("--expires", "8d"), ExitStatus.USAGE),
+    "host emergency off": ((), ExitStatus.NOT_FOUND),
     "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (
         ("--object-store", "https://s3.example", "--object-store-credentials", "none", "--root", "nowhere"),

@@ -26,6 +26,9 @@ class FakeStandbys:
         """Return what the test has set."""
         return self.is_read
 
+    def is_in_emergency_mode(self) -> bool:
+        return False
+
 
 async def make_front_end_with_standby() -> tuple[FrontEnd, FakeStandbys]:
     """Return a front end whose modules record each use, and its standby, which has its key."""
@@ -101,5 +104,20 @@ def test_uses_do_not_wait_for_a_primary_that_cannot_commit() -> None:
         await asyncio.sleep(1)
         await front_end.call(*make_encrypt_request(KEY))
         assert len(writes) == 2
+
+    simulate(script)
+
+
+@pytest.mark.parametrize("begins", ["before the request", "during the read"])
+def test_emergency_mode_describes_keys_but_does_not_encrypt(begins: str) -> None:
+    async def script() -> None:
+        front_end, standbys = await make_front_end_with_standby()
+        states = iter([begins == "before the request"])
+        standbys.is_in_emergency_mode = lambda: next(states, True)
+        refused = await front_end.call(*make_encrypt_request(KEY))
+        assert (refused.status, b"emergency mode" in refused.body) == (500, True)
+        assert (await front_end.call("DescribeKey", json.dumps({"KeyId": KEY}).encode())).status == 200
+        assert (await front_end.call(*make_encrypt_request(KEY))).status == 500, "the record is cached now"
+        assert len(front_end.modules.asked) == 1
 
     simulate(script)

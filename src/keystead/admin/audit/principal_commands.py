@@ -1,4 +1,4 @@
-"""Records ``keystead principal`` commands in the authentication service's audit trail."""
+"""Records commands such as ``keystead principal`` in the authentication service's audit trail."""
 
 import os
 import pwd
@@ -33,10 +33,12 @@ def _load_service_identity(data: Path) -> OperatorIdentity:
 
 
 @contextmanager
-def open_audit_trail_for_command(data: Path, command: str) -> Iterator[tuple[IdentityAuditTrail, IdentityAuditEvent]]:
+def open_audit_trail_for_command(
+    data: Path, command: str, *, group: str = "principal"
+) -> Iterator[tuple[IdentityAuditTrail, IdentityAuditEvent]]:
     """Open the audit trail, and yield it with an audit event that says who is running this command.
 
-    Raises OperatorError if the key that signs the trail is missing.
+    The event's operation is ``GROUP-COMMAND``. Raises OperatorError if the key that signs the trail is missing.
     """
     with open_authentication_audit_trail(
         data / service_names.AUTHENTICATION_SERVICE, _load_service_identity(data).key, data / DOMAIN_DIRECTORY
@@ -46,7 +48,7 @@ def open_audit_trail_for_command(data: Path, command: str) -> Iterator[tuple[Ide
             build_event_for_local_action(
                 RequestIdGenerator(SystemRandomness()).generate(),
                 _get_login_name(),
-                f"principal-{command}",
+                f"{group}-{command}",
                 trail.operator,
             ),
         )

@@ -376,7 +376,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
 def _is_audited_operation(name: str) -> bool:
     """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
     known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
-    return name in known or name.startswith("principal-")
+    return name in known or name.startswith(("principal-", "emergency-"))
 
 
 def _parse_time(text: str, now: int) -> int:

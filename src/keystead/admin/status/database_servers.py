@@ -70,7 +70,7 @@ def format_summary(servers: Sequence[ServerReport]) -> str:
     return ", ".join(descriptions)
 
 
-def find_problems(agent: MonitoringReport | None) -> Iterator[Problem]:
+def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = "") -> Iterator[Problem]:
     """Yield the problems of the cluster, based on the report of this host's database agent."""
     if agent is None or agent.problem:
         yield Problem(
@@ -83,10 +83,16 @@ def find_problems(agent: MonitoringReport | None) -> Iterator[Problem]:
     is_alone = is_only_member and "primary" in standings
     for server in servers:
         yield from _find_server_problems(server, is_alone=is_alone)
-    if servers and "primary" not in standings:
+    if emergency_mode_until:
+        yield Problem(
+            f"emergency mode is on until {emergency_mode_until}, so recent revocations may be ignored here",
+            f"bring back the other hosts, which ends it; if they are permanently lost, see {_FAILOVER_DOCS_PATH}",
+        )
+    elif servers and "primary" not in standings:
         yield Problem(
             "the database has no primary that this host reaches, so keys cannot be changed",
-            f"a failover takes half a minute; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}",
+            f"a failover takes half a minute; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}; "
+            "to go on decrypting until they are back: keystead host emergency on",
         )
     elif len(servers) > 1 and "synchronous" not in standings and not is_alone:
         yield Problem(

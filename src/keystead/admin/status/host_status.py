@@ -19,7 +19,7 @@ from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import database_servers, next_steps, service_checks
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.next_steps import Problem
-from keystead.core import metrics
+from keystead.core import emergency_mode, metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
@@ -40,7 +40,8 @@ from keystead.host.endpoint import (
     read_endpoint_file,
 )
 from keystead.host.system import HostClock
-from keystead.output.formatting import create_console, create_table, format_command
+from keystead.output.formatting import create_console, create_table, format_command, format_time
+from keystead.persistence import emergency_switch
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
@@ -108,6 +109,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The servers of the built-in PostgreSQL cluster, if the hosts use it."""
     continuous_backup: continuous_status.ContinuousBackupReport | None = None
     """None if this host has no continuous backup, or if its coordinator does not respond."""
+    emergency_mode_until: str = ""
+    """When this host's emergency mode expires; empty if it is off."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -133,14 +136,19 @@ async def _collect_status(data: Path) -> StatusReport:
     components = await fetch_component_health(
         endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
     )
-    servers, server_problems = await _query_database_servers(repository)
+    emergency_mode_until = _read_emergency_mode_expiry(repository)
+    if emergency_mode_until:  # the missing primary is reported with the mode
+        components = {name: works for name, works in components.items() if name != "primary"}
+    servers, server_problems = await _query_database_servers(repository, emergency_mode_until)
     try:
         keys, key_problems, backup, backup_warnings = await _read_key_status(data, backup_command)
         database_problems = []
     except RepositoryError as error:
         keys, key_problems, backup, backup_warnings = None, [], None, []
         is_unnoticed = (
-            is_postgresql_url(repository) and components.get("repository") and components.get("primary", True)
+            is_postgresql_url(repository)
+            and components.get("repository")
+            and components.get("primary", not emergency_mode_until)
         )
         database_problems = [next_steps.describe_database_problem(error)] if is_unnoticed else []
     disconnected_hosts = [host.name for host in hosts if not host.connected]
@@ -186,6 +194,7 @@ async def _collect_status(data: Path) -> StatusReport:
         backup=backup,
         database_servers=servers,
         continuous_backup=continuous_backup,
+        emergency_mode_until=emergency_mode_until,
     )
 
 
@@ -211,8 +220,9 @@ def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], h
         return (
             {next_steps.FRONT_END_OR_COORDINATOR_SENTINEL} if service_checks.is_keystead_running(host, port) else set()
         )
-    silent = [module.name for module in domain.modules if not module.reachable]
-    return service_checks.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
+    if all(module.reachable for module in domain.modules):
+        return set()
+    return service_checks.find_running_modules([one.name for one in domain.modules], [other.name for other in hosts])
 
 
 async def _read_key_status(
@@ -248,7 +258,16 @@ async def _query_other_hosts() -> list[HostReport]:
     ]
 
 
-async def _query_database_servers(repository: str) -> tuple[list[ServerReport], list[Problem]]:
+def _read_emergency_mode_expiry(repository: str) -> str:
+    """Return when this host's emergency mode expires; empty if it is off."""
+    is_builtin = builtin_database.is_builtin_url(repository)
+    expires = emergency_switch.read_expiry(builtin_database.PUBLIC_DIRECTORY) if is_builtin else None
+    return format_time(expires) if expires and emergency_mode.is_in_force(expires, HostClock().now()) else ""
+
+
+async def _query_database_servers(
+    repository: str, emergency_mode_until: str
+) -> tuple[list[ServerReport], list[Problem]]:
     """Return the servers of the built-in PostgreSQL cluster and their problems; both empty for any other database."""
     if not builtin_database.is_builtin_url(repository):
         return [], []
@@ -258,7 +277,7 @@ async def _query_database_servers(repository: str) -> tuple[list[ServerReport], 
             {service_names.DATABASE_AGENT_SERVICE: _find_monitoring_address(service_names.DATABASE_AGENT_SERVICE)},
         )
     ).values()
-    return database_servers.list_servers(agent), list(database_servers.find_problems(agent))
+    return database_servers.list_servers(agent), list(database_servers.find_problems(agent, emergency_mode_until))
 
 
 async def _read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
@@ -490,7 +509,8 @@ def _build_module_report(module: ModuleStatus, domain: DomainStatus) -> ModuleRe
 
 def _print_status(report: StatusReport, data: Path) -> None:
     console = create_console()
-    console.print(f"service    {'keys can be used' if report.healthy else 'keys cannot be used'}")
+    usable = "emergency mode: keys can only decrypt and verify" if report.emergency_mode_until else "keys can be used"
+    console.print(f"service    {usable if report.healthy else 'keys cannot be used'}")
     console.print(f"endpoint   {report.endpoint} ({report.region})")
     if report.identity:
         console.print(f"identity   {report.identity}")

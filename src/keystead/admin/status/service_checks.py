@@ -84,15 +84,17 @@ def is_keystead_running(host: str, port: int) -> bool:
 
 
 def find_running_modules(members: Iterable[str], other_hosts: Collection[str]) -> set[str]:
-    """Return the names of the members that run on this host and accept connections."""
+    """Return the names of the members that run on this host and accept connections.
+
+    ``members`` are all modules of the domain. If several of them could be a module that listens here, such as after
+    the loss of hosts that this host no longer knows, none is returned.
+    """
     listening = [
         name
         for name in service_names.read_module_list(Path())
         if is_listening(service_names.format_socket_address(name))
     ]
     remote = tuple(f"{host}-module-" for host in other_hosts)
-    return {
-        member
-        for member in members
-        if not member.startswith(remote) and any(member == name or member.endswith(f"-{name}") for name in listening)
-    }
+    local = [member for member in members if not member.startswith(remote)]
+    candidates = ([member for member in local if f"-{member}".endswith(f"-{name}")] for name in listening)
+    return {matching[0] for matching in candidates if len(matching) == 1}

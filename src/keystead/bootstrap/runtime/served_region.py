@@ -13,6 +13,7 @@ from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.host.config import schema
+from keystead.host.system import HostClock
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
@@ -20,6 +21,7 @@ from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
 from keystead.persistence import domain_directory, key_reader, key_writer, measured
 from keystead.persistence.engine import (
+    allow_standbys_in_emergency_mode,
     format_display_name,
     open_database,
     open_standbys,
@@ -55,6 +57,8 @@ class ServedRegion(msgspec.Struct, frozen=True):
     modules: KeyStoreRelay
     database: measured.MeasuredDatabase
     reader: key_reader.SqlKeyReader
+    request_reader: key_reader.SqlKeyReader
+    """Reads for clients' requests: from the primary, or in emergency mode from a standby."""
     writer: key_writer.SqlKeyWriter
     cache: RecordsCache
     key_stores: key_store_client.KeyStoreClient | None
@@ -85,7 +89,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
         ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
         database writer.
         """
-        records = KeyRecordLoader(self.reader, self.cache)
+        records = KeyRecordLoader(self.request_reader, self.cache)
         return RequestExecutor(
             records,
             self.cache,
@@ -129,6 +133,7 @@ def build_components_for_region(
     )  # the last record read stays cached for that much longer
     standbys = open_standbys(configuration.repository, raw_database, database, clock, max_standby_seconds)
     reader = key_reader.SqlKeyReader(database)
+    request_reader = reader if standbys is None else standbys.emergency_reader
     key_stores = key_store_client.KeyStoreClient(network, configuration.key_stores, configuration.remote_key_stores)
     has_key_stores = bool(configuration.key_stores or configuration.remote_key_stores)
     return ServedRegion(
@@ -138,8 +143,9 @@ def build_components_for_region(
         modules=KeyStoreRelay(pool, key_stores),
         database=database,
         reader=reader,
+        request_reader=request_reader,
         writer=key_writer.SqlKeyWriter(database, max_keys),
-        cache=RecordsCache(reader, clock, sharing.stamps or CacheVersionTable(randomness), standbys),
+        cache=RecordsCache(request_reader, clock, sharing.stamps or CacheVersionTable(randomness), standbys),
         key_stores=key_stores if has_key_stores else None,
         standbys=standbys,
     )
@@ -149,7 +155,7 @@ async def require_readable_key_repository(repository: str) -> None:
     """Raise OperatorError unless the key repository's database can be read and has a supported schema."""
     await wait_for_database_address(repository)
     try:
-        await require_supported_database_schema(repository)
+        await require_supported_database_schema(allow_standbys_in_emergency_mode(repository, HostClock()))
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot read the key repository {format_display_name(repository)}: {error}",
