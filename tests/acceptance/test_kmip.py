@@ -3,6 +3,7 @@
 The replays follow the clients' public source code, their documentation, and other servers' descriptions of them.
 """
 
+import json
 import subprocess
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -30,6 +31,7 @@ from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import add_client
 from tests.acceptance.probes import wait_until
+from tests.acceptance.service import run_keystead_command
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
 from tests.kmip_messages import make_attribute, make_batch_item, make_unique_identifier
 
@@ -219,6 +221,24 @@ def test_a_disabled_key_is_located_and_described_but_not_returned(kmip_service, 
     )
     assert client.locate(name) == [key]
     assert "Digest" not in client.get_attributes(key)
+
+
+def test_an_administrators_deletion_of_an_object_in_use_is_shown_until_it_is_cancelled(kmip_service, files, client):
+    def run(*command):
+        result = run_keystead_command(*command, "--data", str(kmip_service.data), "--json")
+        return json.loads(result.stdout)
+
+    kms = kmip_service.create_client()
+    used, revoked, destroyed = (client.store(kmip.make_create_item()) for _ in range(3))
+    client.call(kmip.make_revoke_item(revoked))
+    client.apply(Operation.DESTROY, destroyed)
+    for key in (used, revoked):
+        kms.schedule_key_deletion(KeyId=key)
+    name = files.arn.rpartition("/")[2]
+    assert [key["kmip_client"] for key in run("key", "list", used)] == [name]
+    assert any(f"{name} may still need are pending deletion: {used}. " in text for text in run("status")["warnings"])
+    kms.cancel_key_deletion(KeyId=used)
+    assert not any(name in text for text in run("status")["warnings"])
 
 
 def test_the_largest_value_is_stored_and_a_fifth_name_is_rejected(client):

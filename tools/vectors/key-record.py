@@ -184,10 +184,19 @@ def _make_kmip_vectors(ordinary: KeyMetadata) -> list[Vector]:
         kmip = msgspec.structs.replace(binding, **changes)
         return encode_metadata(msgspec.structs.replace(ordinary, format=5, kmip=kmip))
 
+    def encode_format_6(**changes: object) -> bytes:
+        return encode_metadata(msgspec.structs.replace(ordinary, **{"format": 6, "kmip": binding} | changes))
+
+    deleted = {"state": "PendingDeletion", "deletion": 1, "deletion_window": 7, "kmip_deleted_by": "administrator"}
     both = {KMIP_VALUE_ATTACHMENT: value, KMIP_ATTRIBUTES_ATTACHMENT: attributes}
     return [
         _make_vector("ok: protects a KMIP object", "ok", encode(), {}, both),
         _make_vector("ok: a KMIP object without names or link", "ok", encode(names=(), linked=None)),
+        _make_vector("ok: an imported KMIP object", "ok", encode_format_6(kmip_imported_id="17")),
+        _make_vector("ok: a KMIP object that an administrator deletes", "ok", encode_format_6(**deleted)),
+        _make_vector("an empty imported ID", "refused", encode_format_6(kmip_imported_id="")),
+        _make_vector("format 6 without its fields", "refused", encode_format_6()),
+        _make_vector("format 6 without a KMIP object", "refused", encode_format_6(kmip=None, kmip_imported_id="17")),
         _make_vector("KMIP names not in order", "refused", encode(names=_SIGNERS[::-1])),
         _make_vector("a KMIP object without an owner", "refused", encode(owner="")),
         _make_vector("another KMIP value", "refused", encode(), {}, {KMIP_VALUE_ATTACHMENT: attributes}),

@@ -33,6 +33,13 @@ class KeyReport(msgspec.Struct, frozen=True):
     tags: dict[str, str] | None
 
 
+class ListedKey(KeyReport, frozen=True):
+    """One entry of ``keystead key list --json``."""
+
+    kmip_client: str
+    """The client whose KMIP object the key protects; empty for other keys."""
+
+
 class KeyDetails(KeyReport, frozen=True):
     """The output of ``keystead key show --json``."""
 
@@ -48,17 +55,15 @@ def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) ->
     """Print the keys of the caller's account, filtered by the search terms in ``words``. All terms must match."""
     with connect(options) as client:
         found = client.list_all("Keystead.SearchKeys", "Keys", Text=" ".join(words) or None, Limit=_SEARCH_PAGE_SIZE)
-    reports = [
-        build_report(key["KeyMetadata"], key["Aliases"], key["Tags"], is_suspended=bool(key.get("IsSuspended")))
-        for key in found
-    ]
+    reports = [_build_listed_key(key) for key in found]
     reports.sort(key=lambda report: (not report.names, report.names))
     if as_json:
         print_json(reports)
     elif reports:
         table = formatting.create_table("name", "state", "spec", "created", "ID")
         for report in reports:
-            names = formatting.format_multiline_cell(report.names or ())
+            client_label = [f"(KMIP client {report.kmip_client})"] if report.kmip_client else []
+            names = formatting.format_multiline_cell([*(report.names or ()), *client_label])
             table.add_row(names, report.state, report.spec, report.created.partition("T")[0], report.id)
         formatting.create_console().print(table)
     else:
@@ -115,6 +120,12 @@ def build_report(
         created=_format_timestamp(metadata["CreationDate"]),
         tags=None if tags is None else {tag["TagKey"]: tag["TagValue"] for tag in tags},
     )
+
+
+def _build_listed_key(found: Mapping[str, Any]) -> ListedKey:
+    is_suspended = bool(found.get("IsSuspended"))
+    report = build_report(found["KeyMetadata"], found["Aliases"], found["Tags"], is_suspended=is_suspended)
+    return ListedKey(**msgspec.structs.asdict(report), kmip_client=found.get("KmipClient", ""))
 
 
 def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:

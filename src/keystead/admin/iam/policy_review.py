@@ -47,7 +47,7 @@ KNOWN_CONDITION_KEYS: Final = frozenset(
     (
         *("iam:permissionsboundary", "iam:policyarn", "iam:resourcetag/"),
         *("keystead:moduleattributes", "keystead:newkey", "keystead:operatorattributes", "keystead:publickeydigest"),
-        "keystead:signedwith",
+        *("keystead:kmipclient", "keystead:signedwith"),
         *("kms:bypasspolicylockoutsafetycheck", "kms:calleraccount", "kms:customermasterkeyspec"),
         *("kms:customermasterkeyusage", "kms:datakeypairspec", "kms:encapsulationalgorithm", "kms:encryptionalgorithm"),
         *("kms:encryptioncontext:", "kms:encryptioncontextkeys", "kms:expirationmodel", "kms:grantconstrainttype"),

@@ -1,13 +1,20 @@
-"""The warnings of ``keystead status`` about the KMIP service and its clients' certificates."""
+"""The warnings of ``keystead status`` about the KMIP service, its clients and their objects."""
 
+from collections import defaultdict
+from collections.abc import Iterable
 from typing import Final
 
 from keystead.core import metrics
+from keystead.core.kmip.constants import State
+from keystead.core.kmip.objects import ManagedObject, ObjectMetadata
 from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import FormatError
+from keystead.persistence.kmip_index import PendingObject
 
 _SECONDS_PER_DAY: Final = 86_400
 _EXPIRY_WARNING_SECONDS: Final = 30 * _SECONDS_PER_DAY
 """Longer than for other certificates, because somebody has to install the new one on each appliance."""
+_MAX_KEYS_PER_WARNING: Final = 5
 
 
 def find_client_warnings(authentication: MonitoringReport, now: float) -> list[str]:
@@ -31,6 +38,35 @@ def find_service_warnings(kmip: MonitoringReport, now: float) -> list[str]:
         for sample in kmip.samples
         if sample.metric == metrics.CERTIFICATE_EXPIRY_METRIC.name and sample.value - now <= _EXPIRY_WARNING_SECONDS
     ]
+
+
+def find_deletion_warnings(pending: Iterable[PendingObject], now: float) -> list[str]:
+    """Return a warning for each client with objects that are pending deletion although it has not revoked them."""
+    key_ids_by_client = defaultdict(list)
+    for stored in pending:
+        if _may_be_in_use(stored, now):
+            key_ids_by_client[stored.owner].append(stored.key_id)
+    return [
+        f"objects that the KMIP client {client} may still need are pending deletion: {_abbreviate(key_ids)}. "
+        "To keep one, cancel its deletion in the console or with CancelKeyDeletion, and then enable it"
+        for client, key_ids in key_ids_by_client.items()
+    ]
+
+
+def _may_be_in_use(stored: PendingObject, now: float) -> bool:
+    try:
+        description = ObjectMetadata.decode(stored.attributes)
+    except FormatError:
+        return True
+    # Pre-Active counts too, because MongoDB, Rook and pg_tde use keys that they never activate.
+    return ManagedObject(stored.key_id, description, 0, None, int(now)).state <= State.ACTIVE
+
+
+def _abbreviate(key_ids: list[str]) -> str:
+    listed = ", ".join(key_ids[:_MAX_KEYS_PER_WARNING])
+    if len(key_ids) <= _MAX_KEYS_PER_WARNING:
+        return listed
+    return f"{listed} and {len(key_ids) - _MAX_KEYS_PER_WARNING} more, which keystead key list shows"
 
 
 def _describe_expiry(seconds_left: float) -> str:

@@ -44,6 +44,7 @@ from keystead.output.formatting import create_console, create_table, format_comm
 from keystead.persistence import emergency_switch
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.kmip_index import list_objects_pending_deletion
 from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports_from_processes
@@ -185,6 +186,7 @@ async def _collect_status(data: Path) -> StatusReport:
             *continuous_status.find_continuous_backup_warnings(Path.cwd()),
             *_find_object_store_warnings(),
             *await _collect_service_warnings(),
+            *([] if keys is None else await _find_kmip_deletion_warnings(repository)),
             *await find_upgrade_warnings(),
             *await _find_identity_service_warnings(endpoint, data),
         ],
@@ -329,6 +331,15 @@ def _find_kmip_service_warnings(report: MonitoringReport, now: float) -> list[st
     is_failing = report.problem and not service_checks.is_systemd_host()  # with units, it is among the problems
     failures = [f"the KMIP service is not ready: {report.problem}"] if is_failing else []
     return [*failures, *kmip_status.find_service_warnings(report, now)]
+
+
+async def _find_kmip_deletion_warnings(repository: str) -> list[str]:
+    try:
+        async with open_database_context(repository) as database:
+            pending = await list_objects_pending_deletion(database)
+    except RepositoryError:  # reported among the problems
+        return []
+    return kmip_status.find_deletion_warnings(pending, HostClock().now() / 1000)
 
 
 def _find_storage_warnings(report: MonitoringReport) -> list[str]:

@@ -5,9 +5,12 @@ are computed from the key's metadata alone. No KMS request can refer to one as a
 ``alias/``.
 """
 
+from collections.abc import Container
 from typing import Final
 
-from keystead.core.keys.metadata import KeyMetadata
+from msgspec.structs import replace
+
+from keystead.core.keys.metadata import KeyMetadata, KmipObjectMetadata
 from keystead.core.keys.record import AliasChange
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, CallerClaims
 from keystead.identifiers import AliasName
@@ -16,6 +19,8 @@ from keystead.primitives.digest import sha256
 VIA_SERVICE_VALUE_FOR_KMIP: Final = "kmip"
 """The value of ``kms:ViaService`` for requests from a KMIP client, which authenticates with a TLS certificate."""
 KMIP_INDEX_PREFIX: Final = "kmip/"
+PENDING_DELETION_INDEX_PREFIX: Final = f"{KMIP_INDEX_PREFIX}/pending/"
+"""Lists the objects whose deletion an administrator has scheduled. No owner's name is empty, so no owner has it."""
 IDENTITY_POLICY_FOR_KMIP_CLIENTS: Final = f"""{{
   "Version": "2012-10-17",
   "Statement": [{{
@@ -75,13 +80,39 @@ def format_owner_index_entry(owner: str, key_id: str) -> AliasName:
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/object/{key_id}")
 
 
+def format_destroyed_index_entry(owner: str, key_id: str) -> AliasName:
+    """Return the database index entry by which a destroyed object is counted until its key is deleted."""
+    return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/destroyed/{key_id}")
+
+
+def format_imported_id_index_entry(owner: str, imported_id: str) -> AliasName:
+    """Return the database index entry for looking up a KMIP object by the ID that it had on another server."""
+    return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/id/{sha256(imported_id.encode()).hex()}")
+
+
 def list_name_and_owner_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
-    """Return the index entries of a key's KMIP object; empty for an ordinary key and for a destroyed object."""
-    kmip = metadata.kmip
-    if kmip is None or _is_destroyed(metadata):
+    """Return the index entries of a key's KMIP object; empty for an ordinary key and for a deleted one."""
+    kmip, key_id = metadata.kmip, metadata.key_id
+    if kmip is None or metadata.shredded:
         return ()
-    names = [format_name_index_entry(kmip.owner, digest) for digest in kmip.names]
-    return (*names, format_owner_index_entry(kmip.owner, metadata.key_id))
+    entries = []
+    if not _is_destroyed(metadata):
+        entries += [format_name_index_entry(kmip.owner, digest) for digest in kmip.names]
+        entries.append(format_owner_index_entry(kmip.owner, key_id))
+    if metadata.kmip_deleted_by == "client":
+        entries.append(format_destroyed_index_entry(kmip.owner, key_id))
+    if metadata.kmip_deleted_by == "administrator":
+        entries.append(AliasName(f"{PENDING_DELETION_INDEX_PREFIX}{kmip.owner}/{key_id}"))
+    # A destroyed object keeps this entry, so that it can always be restored under the ID that its client remembers.
+    if metadata.kmip_imported_id is not None:
+        entries.append(format_imported_id_index_entry(kmip.owner, metadata.kmip_imported_id))
+    return tuple(entries)
+
+
+def drop_taken_names(kmip: KmipObjectMetadata, taken: Container[AliasName]) -> KmipObjectMetadata:
+    """Return the object without the names whose index entries are in ``taken``."""
+    names = [digest for digest in kmip.names if format_name_index_entry(kmip.owner, digest) not in taken]
+    return replace(kmip, names=tuple(names))
 
 
 def build_index_changes(before: KeyMetadata | None, after: KeyMetadata) -> tuple[AliasChange, ...]:
@@ -97,4 +128,6 @@ def build_index_changes(before: KeyMetadata | None, after: KeyMetadata) -> tuple
 
 
 def _is_destroyed(metadata: KeyMetadata) -> bool:
-    return metadata.state == "PendingDeletion" or metadata.shredded > 0
+    # If an administrator's deletion hid the object, its client would create a new key in its place.
+    is_hidden = metadata.state == "PendingDeletion" and metadata.kmip_deleted_by != "administrator"
+    return is_hidden or metadata.shredded > 0

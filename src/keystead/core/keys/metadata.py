@@ -12,7 +12,7 @@ from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.protocols.aws_json.kmip import MAX_NAMES_PER_OBJECT
+from keystead.core.protocols.aws_json.kmip import MAX_NAMES_PER_OBJECT, ImportedId
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
@@ -25,13 +25,18 @@ METADATA_FORMAT_V4: Final = 4
 """Adds the public keys that must sign requests (``signers``)."""
 METADATA_FORMAT_V5: Final = 5
 """Adds the fields of a KMIP object."""
+METADATA_FORMAT_V6: Final = 6
+"""Adds a KMIP object's imported ID, and who has scheduled its deletion."""
 _FIELD_COUNT_ADDED_SINCE_FORMAT: Final = {
-    METADATA_FORMAT_V1: 5,
-    METADATA_FORMAT_V2: 4,
-    METADATA_FORMAT_V3: 2,
-    METADATA_FORMAT_V4: 1,
+    METADATA_FORMAT_V1: 7,
+    METADATA_FORMAT_V2: 6,
+    METADATA_FORMAT_V3: 4,
+    METADATA_FORMAT_V4: 3,
+    METADATA_FORMAT_V5: 2,
 }
-"""How many trailing fields each format omits, of those from ``left_under`` to ``kmip``."""
+"""How many trailing fields each format omits, of those from ``left_under`` to ``kmip_deleted_by``."""
+KMIP_HISTORY_FORMAT_LEVEL: Final = 5
+"""The format level that metadata of format 6 needs."""
 MAX_SIGNERS_PER_KEY: Final = 2
 EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
@@ -214,7 +219,7 @@ class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=T
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4, 5] = METADATA_FORMAT_V1
+    format: Literal[1, 2, 3, 4, 5, 6] = METADATA_FORMAT_V1
     account: AccountId
     region: Region
     key_id: KeyId
@@ -280,6 +285,10 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """
     kmip: KmipObjectMetadata | None = None
     """Set if the key protects a KMIP object. The KMIP service can reach only such keys, and nothing else uses them."""
+    kmip_imported_id: ImportedId | None = None
+    """The Unique Identifier that the KMIP object had on another server, and keeps here. It never changes."""
+    kmip_deleted_by: Literal["client", "administrator"] | None = None
+    """Who has scheduled the deletion of the KMIP object; None if nobody has, or if the format level was too low."""
 
     @property
     def arn(self) -> str:
@@ -361,6 +370,8 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
     )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_material_handed_to_owner
     is_new = is_handed_over or metadata.is_in_built_in_key_store or metadata.format != METADATA_FORMAT_V1
+    if metadata.format == METADATA_FORMAT_V6:
+        return KMIP_HISTORY_FORMAT_LEVEL
     if metadata.kmip is not None:
         return 4
     if metadata.signers:
@@ -375,6 +386,8 @@ def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
 
 
 def _get_minimum_metadata_format(metadata: KeyMetadata) -> int:
+    if metadata.kmip_imported_id is not None or metadata.kmip_deleted_by is not None:
+        return METADATA_FORMAT_V6
     if metadata.kmip is not None:
         return METADATA_FORMAT_V5
     if metadata.signers:
@@ -445,9 +458,15 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
         and last_use_ok
         and rule_ok
         and store_ok
-        and (metadata.kmip is None or _are_sorted_and_unique(metadata.kmip.names))
+        and _has_valid_kmip_fields(metadata)
         and is_key_id(metadata.key_id)
     )
+
+
+def _has_valid_kmip_fields(metadata: KeyMetadata) -> bool:
+    if metadata.kmip is None:
+        return metadata.format != METADATA_FORMAT_V6
+    return _are_sorted_and_unique(metadata.kmip.names)
 
 
 def _are_sorted_and_unique(digests: tuple[bytes, ...]) -> bool:

@@ -5,11 +5,13 @@ nothing that is derived from the value. Even a digest would let anyone who reads
 offline.
 """
 
+from collections.abc import Container
 from typing import Final
 
 import msgspec
 from msgspec import structs
 
+from keystead.core.keys.kmip import compute_name_digest
 from keystead.core.kmip import attributes as names
 from keystead.core.kmip import ttlv
 from keystead.core.kmip.attributes import (
@@ -44,6 +46,22 @@ class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
 
     block: KeyBlock
     attributes: tuple[Attribute, ...]
+
+    def keep_names(self, digests: Container[bytes]) -> "ObjectMetadata":
+        """Return the metadata without the unique names that do not have one of these digests."""
+        unique = names.list_unique_names(self.attributes)
+        lost = {name for name in unique if compute_name_digest(name) not in digests}
+        return self.without_names(lost) if lost else self
+
+    def without_names(self, unwanted: Container[str]) -> "ObjectMetadata":
+        """Return the metadata without the Name attributes that have these values."""
+        kept = [
+            attribute
+            for attribute in self.attributes
+            if attribute.name != names.NAME_ATTRIBUTE
+            or attribute.value.require(Tag.NAME_VALUE).as_text() not in unwanted
+        ]
+        return ObjectMetadata(self.block, tuple(kept))
 
     def encode(self) -> bytes:
         """Serialize the metadata for storage; raises KmipError if it is too large."""

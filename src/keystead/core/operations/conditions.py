@@ -81,11 +81,13 @@ def get_new_key_attribute_conditions(request: shapes.CreateKeyRequest) -> Condit
 
 
 def get_key_conditions(key: VerifiedKeyRecord | None) -> ConditionKeys:
-    """Return the condition keys that describe the key: its account, attributes, aliases and tags."""
+    """Return the condition keys that describe the key: its account, attributes, KMIP client, aliases and tags."""
     if key is None:
         return {}
     metadata = key.metadata
     values = {"aws:resourceaccount": metadata.account} | get_key_attribute_conditions(metadata)
+    if metadata.kmip is not None:
+        values["keystead:kmipclient"] = metadata.kmip.owner
     if metadata.aliases:
         values["kms:resourcealiases"] = tuple(
             alias.name for alias in decode_aliases(key.get_attachment(ALIASES_ATTACHMENT))

@@ -333,6 +333,7 @@ def _build_object_response(metadata: KeyMetadata, attributes: bytes) -> kmip.Kmi
         revision=binding.revision,
         created=metadata.created // 1000,
         linked_key_id=binding.linked,
+        name_digests=list(binding.names),
     )
 
 

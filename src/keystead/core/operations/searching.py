@@ -83,6 +83,7 @@ def _describe_key_for_search_result(context: OperationContext, key: VerifiedKeyR
         ],
         last_used_date=to_api_timestamp(metadata.used) if metadata.used else None,
         is_suspended=metadata.suspended is not None,
+        kmip_client=None if metadata.kmip is None else metadata.kmip.owner,
     )
 
 

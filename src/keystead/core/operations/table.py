@@ -510,7 +510,7 @@ _OPERATION_DEFINITIONS: Final = (
         "DescribeKey",
         kmip.describe_object,
         "reading",
-        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         lookup=kmip.identify_key_of_kmip_object,
     ),
     Operation(

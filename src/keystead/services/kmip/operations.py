@@ -300,6 +300,8 @@ class KmipOperations:
 
     def _decode(self, stored: KmipObject) -> ManagedObject:
         description = ObjectMetadata.decode(stored.attributes)
+        if stored.name_digests is not None:
+            description = description.keep_names(stored.name_digests)
         return ManagedObject(
             stored.key_id, description, stored.created, stored.linked_key_id, self._clock.now() // 1000
         )

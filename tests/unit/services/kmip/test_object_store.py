@@ -269,11 +269,52 @@ async def test_destroy_frees_the_names_and_can_be_undone(site: Installation) -> 
     successor = await site.create(NAS, "a")
     with expect_service_error("AlreadyExistsException"):
         await site.call("CancelKeyDeletion", KeyId=key_id)
-    await site.call("ScheduleKeyDeletion", KeyId=successor)
+    await site.store.destroy(NAS, successor)
     await site.call("CancelKeyDeletion", KeyId=key_id)
     await site.call("EnableKey", KeyId=key_id)
     assert (await site.find_id("a"), await site.list_ids()) == (key_id, [key_id])
     assert (await site.store.get(NAS, key_id)).value == SECRET
+
+
+@run_in_event_loop
+async def test_an_administrators_deletion_keeps_the_object_visible_and_its_name_taken(site: Installation) -> None:
+    key_id = await site.create(NAS, "a")
+    await site.call("ScheduleKeyDeletion", KeyId=key_id)
+    assert (await site.find_id("a"), await site.list_ids()) == (key_id, [key_id])
+    with expect_service_error("KMSInvalidStateException"):
+        await site.store.get(NAS, key_id)
+    with expect_service_error("AlreadyExistsException"):
+        await site.create(NAS, "a")
+    await site.call("CancelKeyDeletion", KeyId=key_id)
+    await site.call("EnableKey", KeyId=key_id)
+    assert ((await site.store.get(NAS, key_id)).value, await site.find_id("a")) == (SECRET, key_id)
+
+
+@run_in_event_loop
+async def test_a_deletion_during_an_upgrade_writes_what_older_services_can_read(site: Installation) -> None:
+    vault = site.domain.hosts[0].module.vault
+    vault.permitted_level = PermittedFormatLevel()
+    vault.permitted_level.raise_to(4)
+    key_id = await site.create(NAS, "a")
+    await site.call("ScheduleKeyDeletion", KeyId=key_id)
+    assert vault.open_record(await site.read_record(key_id)).metadata.format == 5
+    vault.permitted_level.raise_to(5)
+    await site.call("CancelKeyDeletion", KeyId=key_id)
+    assert await site.find_id("a") == key_id
+
+
+@run_in_event_loop
+async def test_policies_and_searches_tell_objects_from_other_keys(site: Installation) -> None:
+    key_id, ordinary = await site.create(NAS), (await site.call("CreateKey"))["KeyMetadata"]["KeyId"]
+    policy = json.loads(ALLOW_ALL)
+    condition = {"Null": {"keystead:KmipClient": "false"}}
+    policy["Statement"].append({"Effect": "Deny", "Action": "kms:*", "Resource": "*", "Condition": condition})
+    tool = build_user_claims("tool", policy=json.dumps(policy)) | {"context": {}}
+    await site.call("ScheduleKeyDeletion", tool, KeyId=ordinary)
+    with expect_service_error("AccessDeniedException"):
+        await site.call("ScheduleKeyDeletion", tool, KeyId=key_id)
+    found = (await site.call("Keystead.SearchKeys"))["Keys"]
+    assert {key["KeyMetadata"]["KeyId"]: key.get("KmipClient") for key in found} == {key_id: "nas", ordinary: None}
 
 
 @run_in_event_loop
@@ -296,7 +337,7 @@ async def test_the_keys_controls_apply_to_its_object(site: Installation) -> None
     await site.create(NAS, "a")
 
 
-@pytest.mark.parametrize("ending", ["rule", "destroy"])
+@pytest.mark.parametrize("ending", ["rule", "destroy", "deletion"])
 @run_in_event_loop
 async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, ending: str) -> None:
     """The coordinator supplies only the metadata."""
@@ -304,14 +345,15 @@ async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, endin
     await site.call("PutKeyPolicy", KeyId=key_id, Policy=SHREDDABLE_POLICY)
     if ending == "rule":
         await site.call("Keystead.PutShreddingRule", KeyId=key_id, AgeInDays=8)
+    elif ending == "deletion":
+        await site.call("ScheduleKeyDeletion", KeyId=key_id)
     else:
         await site.store.destroy(NAS, key_id)
     site.domain.clock.time += 30 * DAY_MS
     ended = site.domain.hosts[0].call(EndDue((await site.read_record(key_id)).head, {}, b""))
     assert isinstance(ended, ScheduledDeletionResponse)
     await site.repository.apply(ended.change)
-    for entry in (format_name_index_entry("nas", compute_name_digest("a")), format_owner_index_entry("nas", key_id)):
-        assert await site.repository.resolve_alias(ACCOUNT, REGION, entry) is None
+    assert not site.repository.snapshot().aliases
 
 
 @run_in_event_loop

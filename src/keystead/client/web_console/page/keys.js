@@ -154,6 +154,7 @@ function renderName(key) {
 }
 
 function renderType(key) {
+    if (key.KmipClient) return h("div", { class: "nowrap" }, "KMIP object", h("small", {}, `Client ${key.KmipClient}`));
     const usage = h("small", {}, KEY_USAGE_LABELS.get(key.KeyUsage));
     return h("div", { class: "nowrap" }, formatKeySpec(key.KeySpec), usage);
 }

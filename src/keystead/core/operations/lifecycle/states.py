@@ -1,18 +1,18 @@
 """DescribeKey, UpdateKeyDescription, EnableKey, DisableKey, ScheduleKeyDeletion and CancelKeyDeletion."""
 
-from typing import Final
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
 from keystead.core.keys.description import describe_key_metadata, to_api_timestamp
-from keystead.core.keys.kmip import build_index_changes
-from keystead.core.keys.metadata import DAY_MS
+from keystead.core.keys.kmip import build_index_changes, drop_taken_names, is_from_kmip_client
+from keystead.core.keys.metadata import DAY_MS, KMIP_HISTORY_FORMAT_LEVEL, KeyMetadata
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import require_not_suspended
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.protocols.aws_json import shapes
-from keystead.errors import ServiceError
+from keystead.errors import NeedsHigherLevel, ServiceError
 
 MIN_PENDING_WINDOW_DAYS: Final = 7
 MAX_PENDING_WINDOW_DAYS: Final = 30
@@ -65,8 +65,8 @@ def schedule_key_deletion(
 ) -> OperationResult:
     """Disable the key and schedule its deletion.
 
-    For a primary key the waiting period starts when its last replica is gone. If the key protects a KMIP object, the
-    object's names become available for other objects.
+    For a primary key the waiting period starts when its last replica is gone. A KMIP object keeps its names, unless
+    its own client destroys it.
     """
     (key,) = keys
     days = get_pending_window_days(request)
@@ -79,15 +79,33 @@ def schedule_key_deletion(
             waiting, KeyTransaction((build_key_change(context, key, state=state, deletion_window=days),))
         )
     due = context.now + days * DAY_MS
-    change = build_key_change(context, key, state="PendingDeletion", deletion=due, deletion_window=days)
+    deleted_by = _identify_kmip_deleter(context, key.metadata)
+    change = build_key_change(
+        context, key, state="PendingDeletion", deletion=due, deletion_window=days, kmip_deleted_by=deleted_by
+    )
     response = shapes.ScheduleKeyDeletionResponse(
         key_id=key.metadata.arn,
         deletion_date=to_api_timestamp(due),
         key_state="PendingDeletion",
         pending_window_in_days=days,
     )
-    entries = build_index_changes(key.metadata, replace(key.metadata, state="PendingDeletion"))
+    entries = build_index_changes(
+        key.metadata, replace(key.metadata, state="PendingDeletion", kmip_deleted_by=deleted_by)
+    )
     return OperationResult(response, KeyTransaction((change,), entries))
+
+
+def _identify_kmip_deleter(
+    context: OperationContext, metadata: KeyMetadata
+) -> Literal["client", "administrator"] | None:
+    """Return who deletes a KMIP object; None for other keys, and while older services could not read the answer."""
+    if metadata.kmip is None:
+        return None
+    try:
+        context.vault.require_format_level(KMIP_HISTORY_FORMAT_LEVEL)
+    except NeedsHigherLevel:
+        return None
+    return "client" if is_from_kmip_client(context.claims) else "administrator"
 
 
 def cancel_key_deletion(
@@ -95,11 +113,17 @@ def cancel_key_deletion(
 ) -> OperationResult:
     """Cancel a key's scheduled deletion, and leave the key disabled.
 
-    If the key protects a KMIP object, the object gets back its names, which were freed when the deletion was scheduled.
+    A destroyed KMIP object gets back its names, except those that the front end has found to be taken. A front end that
+    lies about this hides a name, which it could also do by changing the index.
     """
     (key,) = keys
-    change = build_key_change(context, key, state="Disabled", deletion=0, deletion_window=0)
-    entries = build_index_changes(key.metadata, replace(key.metadata, state="Disabled"))
+    kmip = key.metadata.kmip and drop_taken_names(key.metadata.kmip, context.names)
+    change = build_key_change(
+        context, key, state="Disabled", deletion=0, deletion_window=0, kmip=kmip, kmip_deleted_by=None
+    )
+    entries = build_index_changes(
+        key.metadata, replace(key.metadata, state="Disabled", kmip=kmip, kmip_deleted_by=None)
+    )
     return OperationResult(
         shapes.CancelKeyDeletionResponse(key_id=key.metadata.arn), KeyTransaction((change,), entries)
     )

@@ -612,6 +612,8 @@ class FoundKey(Shape, frozen=True, kw_only=True):
     last_used_date: Timestamp | None = None
     is_suspended: bool
     """Whether the key is suspended. The key states of AWS KMS cannot express this."""
+    kmip_client: str | None = None
+    """The client whose KMIP object the key protects, if any."""
 
 
 class SearchKeysResponse(Shape, frozen=True, kw_only=True):

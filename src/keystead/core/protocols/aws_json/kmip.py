@@ -22,11 +22,13 @@ MAX_RANDOM_VALUE_BYTES: Final = 1_024
 MAX_ATTRIBUTES_BYTES: Final = 16_384
 MAX_NAMES_PER_OBJECT: Final = 4
 MAX_NAME_CHARACTERS: Final = 256
+MAX_IMPORTED_ID_CHARACTERS: Final = 256
 OBJECTS_PER_PAGE: Final = 100
 
 Attributes: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=MAX_ATTRIBUTES_BYTES)]
 Name: TypeAlias = Annotated[str, Meta(min_length=1, max_length=MAX_NAME_CHARACTERS)]
 Names: TypeAlias = Annotated[list[Name], Meta(max_length=MAX_NAMES_PER_OBJECT)]
+ImportedId: TypeAlias = Annotated[str, Meta(min_length=1, max_length=MAX_IMPORTED_ID_CHARACTERS)]
 UserName: TypeAlias = Annotated[
     str, Meta(min_length=1, max_length=64, pattern=r"\A[A-Za-z0-9_+=,.@-]+\Z", extra={"pattern": "^[\\w+=,.@-]+$"})
 ]
@@ -52,6 +54,8 @@ class KmipObject(Shape, frozen=True, kw_only=True):
     """Seconds since the epoch."""
     linked_key_id: str | None = None
     """The other half of a pair."""
+    name_digests: list[bytes] | None = None
+    """The SHA-256 of each name that the object holds. The attributes may list a name that it has lost."""
     value: bytes | None = None
     """Only in the response to GetKmipObject."""
 
