@@ -21,7 +21,7 @@ STAMP_FILE = "installed"
 """Names what is installed in a cached directory. It is missing during an installation."""
 _CACHE = REPOSITORY / "build" / "hosts"
 """Caches the packages and the last disk, because installing them takes a minute."""
-_CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
+_CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "docs", "requirements", "src")
 _LOCKS = ("run", "build", "hsm", "s3", "storage", "patroni")
 _PIP_CONFIGURATION = "[global]\nno-index = true\nfind-links = /opt/packages\n"
 _INSTALL_RELEASE_SCRIPT = f"""

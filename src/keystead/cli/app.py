@@ -37,7 +37,8 @@ from keystead.cli import (
 from keystead.cli.options import ClientDataOption, DataOption, JsonOption, ProfileOption, RegionOption
 from keystead.errors import OperatorError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
+from keystead.output import manual
 
 app = typer.Typer(
     name="keystead",
@@ -62,11 +63,17 @@ def handle_global_options(
 @app.command("help")
 def show_help(
     command: Annotated[
-        list[str] | None, typer.Argument(help="The command, such as: key create.", show_default="all commands")
+        list[str] | None,
+        typer.Argument(
+            help="The command, such as: key create. Or a page, such as: tls.md.", show_default="all commands"
+        ),
     ] = None,
 ) -> None:
-    """Show the help of a command."""
+    """Show the help of a command, or a page of the manual."""
     words = command or []
+    if len(words) == 1 and words[0].endswith(".md"):
+        stream_lines(manual.read_page(words[0]).splitlines())
+        return
     if any(word.startswith("-") for word in words):
         raise UsageError("help takes only the name of a command", "for example: keystead help key create")
     raise typer.Exit(run_cli([*words, "--help"]))
@@ -248,7 +255,7 @@ def run_cli(arguments: list[str]) -> int:
     try:
         build_cli(*arguments[:1])(arguments)
     except OperatorError as error:
-        print_message(error.problem, error.next_step)
+        print_message(error.problem, error.next_step, *manual.list_reading_hints(error.problem, error.next_step))
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
     except SystemExit as system_exit:
         return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)

@@ -40,6 +40,7 @@ from keystead.host.endpoint import (
     read_endpoint_file,
 )
 from keystead.host.system import HostClock
+from keystead.output import manual
 from keystead.output.formatting import create_console, create_table, format_command, format_time
 from keystead.persistence import emergency_switch
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
@@ -574,3 +575,5 @@ def _print_advice(report: StatusReport) -> None:
         console.print(f"  next: {problem.next_step}", style="yellow")
     for warning in report.warnings:
         console.print(warning, style="yellow")
+    for hint in manual.list_reading_hints(msgspec.json.encode(report).decode()):
+        console.print(hint)

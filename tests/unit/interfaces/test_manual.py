@@ -1,0 +1,46 @@
+"""The pages that messages cite can be read wherever Keystead is installed."""
+
+import re
+import shlex
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from keystead.cli.app import run_cli
+from keystead.errors import UsageError
+from keystead.host.terminal import ExitStatus
+from keystead.output import manual
+
+ROOT = Path(__file__).parents[3]
+
+
+def test_an_installed_program_prints_every_page_that_its_source_cites(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "docs").symlink_to(ROOT / "docs")
+    monkeypatch.setattr(manual, "_PACKAGE_DIRECTORY", tmp_path)
+    hints = manual.list_reading_hints(*(path.read_text() for path in (ROOT / "src").rglob("*.py")))
+    assert hints
+    for hint in hints:
+        page = hint.split()[-1]
+        assert manual.read_page(page) == (ROOT / page).read_text()
+
+    assert run_cli(["help", "nowhere.md"]) == ExitStatus.NOT_FOUND
+    (advised,) = re.findall(r"list the guides: keystead (.*)", capsys.readouterr().err)
+    assert run_cli(shlex.split(advised)) == ExitStatus.DONE
+    assert capsys.readouterr().out == (ROOT / "docs/how-to/README.md").read_text()
+
+
+@pytest.mark.parametrize("name", ["kmip.md", "../../README.md", "/etc/passwd.md", "ls.md"])
+def test_a_name_must_identify_one_page_of_the_manual(name: str) -> None:
+    assert run_cli(["help", name]) == ExitStatus.NOT_FOUND
+
+
+def test_an_error_of_an_installed_program_says_how_to_read_its_page(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(manual, "_PACKAGE_DIRECTORY", ROOT)
+    monkeypatch.setattr("keystead.cli.app.build_cli", Mock(side_effect=UsageError("no", "see docs/how-to/upgrade.md")))
+    assert run_cli(["up"]) == ExitStatus.USAGE
+    assert capsys.readouterr().err.endswith("to read it: keystead help docs/how-to/upgrade.md\n")
