@@ -221,7 +221,7 @@ def test_the_last_host_decrypts_in_emergency_mode_until_a_primary_returns(site: 
     sealed = client.encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
     wait_until(lambda: query(last, "SELECT count(*) FROM keys") == "1")
     (turning_on,) = pages.read_commands(PAGE, "Decrypt while most hosts are down")
-    assert "has a primary" in last.try_run(f"{turning_on} --yes").stderr
+    assert "has a primary" in last.try_run(f"{turning_on} --yes").stdout
 
     def require_only_decryption() -> None:
         assert retry_until_success(lambda: client.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"old"
@@ -233,7 +233,7 @@ def test_the_last_host_decrypts_in_emergency_mode_until_a_primary_returns(site: 
         take_host_down(site, host)
     bring_host_back(site, last)
     assert joining.find_printed_command(joining.wait_for_status(last, "emergency"), "keystead host") == turning_on
-    assert "may lack recent changes" in last.try_run(turning_on).stderr
+    assert "may lack recent changes" in last.try_run(turning_on).stdout
     assert not last.run(f"find {PUBLIC_DIRECTORY} -name emergency")
     last.run(f"{turning_on} --yes")
     require_only_decryption()
