@@ -121,7 +121,7 @@ $(VENV)/.compiled-tests: $(VENV)/.installed-dev
 	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
 	@touch $@
 
-# Debian 12 has no SOPS, and its Node is too old for the AWS SDK.
+# Debian 12 has no SOPS, its Node is too old for the AWS SDK, and its age has no post-quantum keys.
 $(PROGRAMS)/.installed: tests/clients/programs.txt | $(VENV)/.installed-dev
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
@@ -129,7 +129,7 @@ $(PROGRAMS)/.installed: tests/clients/programs.txt | $(VENV)/.installed-dev
 $(CLIENTS)/.installed: $(PROGRAMS)/.installed requirements/clients.lock tests/clients/package-lock.json
 	@$(CLIENTS)/bin/python -m pip --version >/dev/null 2>&1 || "$(PYTHON)" -m venv $(CLIENTS)
 	$(CLIENTS)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r requirements/clients.lock
-	ln --symbolic --force $(addprefix ../programs/bin/,node npm npx sops) $(CLIENTS)/bin
+	ln --symbolic --force $(addprefix ../programs/bin/,age age-keygen node npm npx sops) $(CLIENTS)/bin
 	cd tests/clients && $(NPM) ci
 	@touch $@
 

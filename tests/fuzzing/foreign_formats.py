@@ -7,7 +7,7 @@ import cbor2
 
 from keystead.core.protocols import attestation
 from keystead.errors import FormatError, SignatureError
-from keystead.primitives import openssh
+from keystead.primitives import age, openssh
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -78,3 +78,15 @@ def check_attestation(data):
         assert [document.certificate, *document.bundle] == [content["certificate"], *content["cabundle"]]
         assert document.enclave == (content.get("pcrs") or {})
         assert document.tpm == (content.get("nitrotpm_pcrs") or {})
+
+
+AGE_SEEDS = (age.build_header(bytes(16), [age.Stanza(("a", "b"), bytes(48)), age.Stanza(("c",), b"d")]).encode(),)
+
+
+def check_age_header(data: bytes) -> None:
+    """A header has only one encoding."""
+    try:
+        header = age.parse_header(data)
+    except FormatError:
+        return
+    assert data.startswith(header.encode())

@@ -42,5 +42,6 @@ TARGETS = {
     "policies": Target(documents.check_policy, documents.POLICY_SEEDS, 1_000),
     "tokens, records and messages": Target(formats.check, formats.SEEDS, 1_500),
     "OpenSSH": Target(foreign_formats.check_openssh, foreign_formats.OPENSSH_SEEDS, 500),
+    "age headers": Target(foreign_formats.check_age_header, foreign_formats.AGE_SEEDS, 100),
     "attestation documents": Target(foreign_formats.check_attestation, foreign_formats.ATTESTATION_SEEDS, 1_000),
 }
