@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from copy import copy
 from typing import Any, Final
 
 import msgspec
@@ -30,6 +31,7 @@ from keystead.core.protocols.module_session.work import (
 )
 from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
+from keystead.key_requests.last_uses import LastUseWriter
 from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
@@ -46,11 +48,6 @@ After 20 seconds in total, the request is throttled. The proof of its authentica
 """
 MAX_WAITING_REQUESTS_PER_ACCOUNT: Final = 16
 """Requests that may wait for a module to become ready; further ones are throttled."""
-LAST_USE_WRITE_TIMEOUT_SECONDS: Final = 1.0
-"""How long a request waits for the key's last-use time to be written, if the database has standbys.
-
-The write can hang because the primary is down, or is waiting for a standby that is down.
-"""
 ACCESS_REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
 _ENCRYPTING_WRITE_OPERATIONS: Final = frozenset(
@@ -126,12 +123,8 @@ class RequestExecutor:
         admission: AdmissionController,
         randomness: Randomness,
         on_written: Callable[[KeyTransaction], Awaitable[None]] | None = None,
-        waiting: Counter[AccountId] | None = None,
     ) -> None:
-        """``on_written``, if given, is awaited after each change and before the client gets its response.
-
-        ``waiting`` counts each account's requests that wait for a module; pass it to share the count between executors.
-        """
+        """``on_written``, if given, is awaited after each change and before the client gets its response."""
         self._records = records
         self._cache = cache
         self._modules = modules
@@ -139,20 +132,19 @@ class RequestExecutor:
         self._admission = admission
         self._randomness = randomness
         self._on_written = on_written
-        self._waiting: Counter[AccountId] = Counter() if waiting is None else waiting
-        self._overdue_writes: set[asyncio.Task[None]] = set()
-        """Writes of last-use times that timed out and are still running. No new one starts until they finish."""
+        self._waiting: Counter[AccountId] = Counter()
+        """The number of each account's requests that wait for a module."""
+        self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata)
 
     def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
-        """Return a copy of this executor whose key loader, security module client and database writer are traced.
+        """Return a copy of this executor whose key loader, security module client and database writers are traced.
 
-        ``wrap`` adds the tracing to each of them. The copy and the original share the per-account limit on waiting
-        requests.
+        ``wrap`` adds the tracing to each of them. The copy and the original share all state.
         """
-        records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
-        return RequestExecutor(
-            records, self._cache, modules, writer, self._admission, self._randomness, self._on_written, self._waiting
-        )
+        traced = copy(self)
+        for name in ("_records", "_modules", "_writer", "_last_uses"):
+            setattr(traced, name, wrap(getattr(self, name)))
+        return traced
 
     async def execute(self, admitted: AdmittedRequest, done: int = 0) -> ExecutedRequest:
         """Execute a request, and return its outcome once its changes are durable.
@@ -179,7 +171,6 @@ class RequestExecutor:
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
         for attempt in range(MAX_WRITE_ATTEMPTS):
             if located is None:
-                await ensure_task()
                 located = await self._records.locate(admitted)
                 self._reject_unless_served_now(admitted)  # emergency mode may have begun during the read
             item = _skip_completed_part_of_batch(located, done)
@@ -219,7 +210,6 @@ class RequestExecutor:
 
         Returns whether they are the same as the records that were read earlier (``located``).
         """
-        await ensure_task()
         return not located.item.keys or (await self._records.locate(admitted, durable=True)).item == located.item
 
     async def _report_durable_keys_to_modules(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
@@ -228,7 +218,6 @@ class RequestExecutor:
         The modules do not use new key material before that. This method first waits until a database failover can no
         longer lose the records, and returns the records as read at that point.
         """
-        await ensure_task()
         located = await self._records.locate(admitted, durable=True)
         self._modules.broadcast_committed_metadata([key.head for key in located.item.keys])
         return located
@@ -277,37 +266,13 @@ class RequestExecutor:
 
         If the change only updates a key's last-used time, a failure is ignored.
         """
-        await ensure_task()
         if admitted.operation.mutates:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
             # that it needs.
             is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
             return is_admitted and await self._write_change(change, admitted.operation)
-        if self._cache.standbys is None:
-            await self._write_last_use(change)
-        elif not self._cache.standbys.are_in_use() and not self._overdue_writes:
-            await self._write_last_use_with_timeout(change)
+        await self._last_uses.apply(change)
         return True
-
-    async def _write_last_use_with_timeout(self, change: KeyTransaction) -> None:
-        """Write a last-use time, but stop waiting for it after ``LAST_USE_WRITE_TIMEOUT_SECONDS``.
-
-        The write is not cancelled. As long as it runs, no further such writes start, so they cannot pile up.
-        """
-        writing = asyncio.create_task(self._write_last_use(change))
-        if (await asyncio.wait((writing,), timeout=LAST_USE_WRITE_TIMEOUT_SECONDS))[1]:
-            self._overdue_writes.add(writing)
-            writing.add_done_callback(self._overdue_writes.discard)
-
-    async def _write_last_use(self, change: KeyTransaction) -> None:
-        """Write a key's last-use time. A failure is ignored, because the key's next use will update the time."""
-        try:
-            await self._writer.apply(change, records_use=True)
-            self._modules.broadcast_committed_metadata([key.head for key in change.keys])
-        except errors.RepositoryError:
-            pass
-        finally:
-            self._cache.invalidate(change)
 
     async def _write_change(self, change: KeyTransaction, operation: Operation) -> bool:
         """Write a requested change; return False if it conflicts with a concurrent change."""

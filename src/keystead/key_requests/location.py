@@ -1,15 +1,13 @@
 """Second stage: load the sealed key records that the operation needs, from the cache or the repository."""
 
-import asyncio
 from typing import Final
 
 import msgspec
 
 from keystead.core.keys.record import KeyOwner, KeyRecord
-from keystead.core.keys.repository import KeyReader
+from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery, KeyReader, RecordQuery
 from keystead.core.operations import lookup as lookups
 from keystead.core.operations.lookup import (
-    KeyLookup,
     KeysPage,
     Lookup,
     LookupOfOptionalKey,
@@ -20,9 +18,9 @@ from keystead.core.operations.lookup import (
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.core.protocols.proof import read_unverified_claims
-from keystead.identifiers import KeyId
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.records_cache import RecordsCache
+from keystead.transport.replies import PendingReply, ensure_task
 
 _KEY_SEARCH_PAGE_SIZE: Final = 1_000
 """Records that a search reads per query, so that other requests can run in between."""
@@ -61,9 +59,10 @@ class KeyRecordLoader:
         keys = []
         for key_lookup in lookup.lookups:
             reference = key_lookup.reference
-            key_id = (
-                self._cache.get_cached_alias(reference) if isinstance(reference, AliasReference) else reference.key_id
-            )
+            if isinstance(reference, AliasReference):
+                key_id = self._cache.get_cached_alias(AliasQuery(reference.account, reference.region, reference.alias))
+            else:
+                key_id = reference.key_id
             record = None if key_id is None else self._cache.get_cached_record(key_id, _get_owner(reference))
             if record is None or not key_lookup.is_requested_version_in(record):
                 return None
@@ -80,56 +79,39 @@ class KeyRecordLoader:
             RepositoryUnavailable: the repository cannot be read.
             RecordError: the stored record is damaged.
         """
+        if admitted.operation.has_extra_stages:
+            # These stages call the database and other services directly.
+            await ensure_task()
         lookup = _identify_keys_to_load(admitted)
-        if isinstance(lookup, LookupOfOptionalKeys):
-            found = await asyncio.gather(
-                *[self._read_record(admitted, key_lookup, durable=durable) for key_lookup in lookup.lookups]
-            )
-            return _attach_key_records_to_request(
-                admitted, tuple([record for record in found if record is not None]), (), fresh=True
-            )
-        if not isinstance(lookup, LookupOfRequiredKeys):
+        if not isinstance(lookup, LookupOfRequiredKeys | LookupOfOptionalKeys):
+            await ensure_task()
             return _attach_key_records_to_request(
                 admitted, *await self._read_page(lookup, admitted.authenticated.proof, durable=durable), fresh=True
             )
-        in_order = lookup.sort_by_ownership(admitted.authenticated.account)
-        records = {
-            index: await self._require_record(admitted, index, key_lookup, durable=durable)
-            for index, key_lookup in in_order
-        }
-        return _attach_key_records_to_request(
-            admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True
-        )
+        # All reads start before the first is awaited, so that they share a statement.
+        reads = [self._start_read(admitted, key_lookup.reference, durable=durable) for key_lookup in lookup.lookups]
+        if isinstance(lookup, LookupOfRequiredKeys):
+            for index, key_lookup in lookup.sort_by_ownership(admitted.authenticated.account):
+                if await reads[index] is None:
+                    claims = read_unverified_claims(admitted.authenticated.proof)
+                    raise admitted.operation.build_not_found_error(
+                        admitted.request, claims, index, key_lookup.reference
+                    )
+        records = [
+            key_lookup.omit_unneeded_key_versions(found.record)
+            for key_lookup, read in zip(lookup.lookups, reads, strict=True)
+            if (found := await read) is not None
+        ]
+        return _attach_key_records_to_request(admitted, tuple(records), (), fresh=True)
 
-    async def _require_record(
-        self, admitted: AdmittedRequest, index: int, key_lookup: KeyLookup, *, durable: bool
-    ) -> KeyRecord:
-        record = await self._read_record(admitted, key_lookup, durable=durable)
-        if record is None:
-            claims = read_unverified_claims(admitted.authenticated.proof)
-            raise admitted.operation.build_not_found_error(admitted.request, claims, index, key_lookup.reference)
-        return record
-
-    async def _read_record(
-        self, admitted: AdmittedRequest, key_lookup: KeyLookup, *, durable: bool
-    ) -> KeyRecord | None:
+    def _start_read(
+        self, admitted: AdmittedRequest, reference: KeyReference, *, durable: bool
+    ) -> PendingReply[FoundRecord | None]:
+        if durable:
+            return self._cache.read_record_once_durable(_build_query(reference))
         # Never read from a standby for a change: a stale record could make the change look already applied, and
         # then no write would detect the conflict.
-        may_lag = not admitted.operation.has_extra_stages
-        key_id = await self._resolve_key_id(key_lookup.reference, may_lag=may_lag)
-        if key_id is None:
-            return None
-        owner = _get_owner(key_lookup.reference)
-        if durable:
-            record = await self._cache.read_record_once_durable(key_id, owner)
-        else:
-            record = await self._cache.read_record(key_id, owner, may_lag=may_lag)
-        return None if record is None else key_lookup.omit_unneeded_key_versions(record)
-
-    async def _resolve_key_id(self, reference: KeyReference, *, may_lag: bool = False) -> KeyId | None:
-        if isinstance(reference, AliasReference):
-            return await self._cache.read_alias(reference, may_lag=may_lag)
-        return reference.key_id
+        return self._cache.read_record(_build_query(reference), may_lag=not admitted.operation.has_extra_stages)
 
     async def _read_page(
         self,
@@ -142,10 +124,9 @@ class KeyRecordLoader:
         reader = self._reader
         match page:
             case LookupOfOptionalKey(reference):
-                key_id = await self._resolve_key_id(reference)
-                read = self._cache.read_record_once_durable if durable else reader.get_record
-                record = None if key_id is None else await read(key_id, _get_owner(reference))
-                return () if record is None else (KeyRecord(record.head, {}, record.attachments),), ()
+                read = self._cache.read_record_once_durable if durable else self._cache.read_record
+                key = await read(_build_query(reference))
+                return () if key is None else (KeyRecord(key.record.head, {}, key.record.attachments),), ()
             case lookups.KmipObjectsPage():
                 found = await reader.list_kmip_objects(
                     page.account, page.region, page.owner, page.after, page.limit + 1
@@ -186,6 +167,12 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
         if len(candidates) < _KEY_SEARCH_PAGE_SIZE:
             return tuple(found), ()
     return tuple(found), (last_key_id,)
+
+
+def _build_query(reference: KeyReference) -> RecordQuery:
+    if isinstance(reference, AliasReference):
+        return AliasQuery(reference.account, reference.region, reference.alias)
+    return KeyIdQuery(reference.key_id, _get_owner(reference))
 
 
 def _get_owner(reference: KeyReference) -> KeyOwner | None:

@@ -4,25 +4,29 @@ No decision depends on a cached record alone: modules reject stale records, and 
 stored record. A write by any front end on this host invalidates the cached record in all of them. Missing keys are not
 cached, because another front end may create them.
 
+The records that concurrent requests lack are read with one statement.
+
 Any request that may be served from the cache may also be served from a database standby while there is no primary.
 """
 
-import asyncio
 from collections import OrderedDict
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from keystead.core.keys.record import KeyOwner, KeyRecord, KeyTransaction
-from keystead.core.keys.repository import KeyReader
-from keystead.core.operations.references import AliasReference
+from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery, KeyReader, QueryResult, RecordQuery
 from keystead.core.ports import Clock
 from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import KeyId
+from keystead.key_requests.batching import Batcher
 from keystead.key_requests.ports import StandbyDatabases
+from keystead.transport.replies import PendingReply
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 
 K = TypeVar("K")
 V = TypeVar("V")
+_RecordBatcher: TypeAlias = Batcher[RecordQuery, FoundRecord | None]
 
 CACHE_TTL_SECONDS: Final = 1.0
 """A change made by a front end on another host may go unnoticed for this long."""
@@ -48,93 +52,77 @@ class RecordsCache:
         self._clock = clock
         self._stamps = stamps
         self._records: _TtlCache[KeyId, tuple[KeyOwner | None, KeyRecord]] = _TtlCache()
-        self._aliases: _TtlCache[AliasReference, KeyId] = _TtlCache()
-        self._durable_reads: dict[tuple[KeyId, KeyOwner | None], asyncio.Task[KeyRecord | None]] = {}
-        """The durable reads in progress."""
+        self._aliases: _TtlCache[AliasQuery, KeyId] = _TtlCache()
+        self._reads: _RecordBatcher = Batcher(partial(self._read_batch, reader))
+        self._lagging_reads: _RecordBatcher = Batcher(self._read_lagging_batch)
+        # One at a time, so that they do not take all database connections while commits are blocked.
+        self._durable_reads: _RecordBatcher = Batcher(
+            partial(self._read_batch, reader, durable=True), max_running_batches=1
+        )
 
     def get_cached_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return the cached record, or None if there is none or it was read for a different owner."""
         cached = self._records.get(key_id, self._clock.monotonic(), self._stamps.get_cache_version(key_id))
         return cached[1] if cached is not None and (owner is None or owner == cached[0]) else None
 
-    def get_cached_alias(self, alias: AliasReference) -> KeyId | None:
+    def get_cached_alias(self, alias: AliasQuery) -> KeyId | None:
         """Return the cached target key of an alias, or None."""
         return self._aliases.get(alias, self._clock.monotonic(), self._stamps.get_cache_version(alias))
 
-    async def read_record(
-        self, key_id: KeyId, owner: KeyOwner | None = None, *, may_lag: bool = False
-    ) -> KeyRecord | None:
+    def read_record(self, query: RecordQuery, *, may_lag: bool = False) -> PendingReply[FoundRecord | None]:
         """Read a record from the repository, and cache it. With ``may_lag`` it may come from a standby."""
-        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(key_id)
-        record = await self._choose_reader(may_lag=may_lag).get_record(key_id, owner)
-        if record is not None:
-            self._records.put(key_id, (owner, record), now, stamp)
-        elif may_lag:
-            self._raise_if_reading_from_standby()
-        return record
+        return (self._lagging_reads if may_lag else self._reads).submit(query)
 
-    async def read_record_once_durable(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
-        """Read a record once a failover can no longer discard it, and cache it; raises RepositoryUnavailable.
-
-        Concurrent requests for one key share a read, so that they do not take all database connections while commits
-        are blocked.
-        """
+    def read_record_once_durable(self, query: RecordQuery) -> PendingReply[FoundRecord | None]:
+        """Read a record once a failover can no longer discard it, and cache it; raises RepositoryUnavailable."""
         if self.standbys is not None and self.standbys.are_in_use():
             raise RepositoryUnavailable(
                 "cannot check that new key material is stored durably, because the database has no primary"
             )
-        reading = self._durable_reads.get((key_id, owner))
-        if reading is None or reading.done():
-            reading = self._durable_reads[key_id, owner] = asyncio.create_task(
-                self._read_and_cache_once_durable(key_id, owner)
-            )
-            reading.add_done_callback(partial(self._forget_finished_read_task, key_id, owner))
-        if not (await asyncio.wait((reading,), timeout=DATABASE_REPLICATION_TIMEOUT_SECONDS))[0]:
-            raise RepositoryUnavailable("timed out waiting for the database to replicate a key")
-        return reading.result()
-
-    def _forget_finished_read_task(
-        self, key_id: KeyId, owner: KeyOwner | None, read: asyncio.Task[KeyRecord | None]
-    ) -> None:
-        if self._durable_reads.get((key_id, owner)) is read:
-            del self._durable_reads[key_id, owner]
-        if not read.cancelled():
-            read.exception()  # if all requests have timed out, asyncio would log that nobody retrieved it
-
-    async def _read_and_cache_once_durable(self, key_id: KeyId, owner: KeyOwner | None) -> KeyRecord | None:
-        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(key_id)
-        record = await self._reader.get_durable_record(key_id, owner)
-        if record is not None:
-            self._records.put(key_id, (owner, record), now, stamp)
-        return record
-
-    async def read_alias(self, alias: AliasReference, *, may_lag: bool = False) -> KeyId | None:
-        """Read an alias's target key from the repository, and cache it. With ``may_lag`` a standby may respond."""
-        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(alias)
-        key_id = await self._choose_reader(may_lag=may_lag).resolve_alias(alias.account, alias.region, alias.alias)
-        if key_id is not None:
-            self._aliases.put(alias, key_id, now, stamp)
-        elif may_lag:
-            self._raise_if_reading_from_standby()
-        return key_id
+        return self._durable_reads.submit(query, DATABASE_REPLICATION_TIMEOUT_SECONDS, self._abandon_durable_read)
 
     def invalidate(self, change: KeyTransaction) -> None:
         """Invalidate the keys and aliases in a change, including the results of reads still in progress."""
         for key in change.keys:
             self._stamps.invalidate(key.key_id)
         for alias in change.aliases:
-            self._stamps.invalidate(AliasReference(alias.account, alias.region, alias.name))
+            self._stamps.invalidate(AliasQuery(alias.account, alias.region, alias.name))
 
-    def _choose_reader(self, *, may_lag: bool) -> KeyReader:
-        return self.standbys.reader if may_lag and self.standbys is not None else self._reader
+    def _abandon_durable_read(self, reply: PendingReply[FoundRecord | None]) -> None:
+        self._durable_reads.withdraw(reply)
+        reply.resolve(RepositoryUnavailable("timed out waiting for the database to replicate a key"))
 
-    def _raise_if_reading_from_standby(self) -> None:
-        """Raise RepositoryUnavailable if a read that found nothing went to a standby.
+    async def _read_lagging_batch(self, queries: list[RecordQuery]) -> Sequence[QueryResult | Exception]:
+        if self.standbys is None:
+            return await self._read_batch(self._reader, queries)
+        results = await self._read_batch(self.standbys.reader, queries)
+        if not self.standbys.are_in_use():
+            return results
+        # The standby may only be lagging, and clients treat "not found" as final.
+        missing = RepositoryUnavailable("the database has no primary, and its standby does not have the key")
+        return [missing if result is None else result for result in results]
 
-        The standby may only be lagging, and clients treat "not found" as final.
-        """
-        if self.standbys is not None and self.standbys.are_in_use():
-            raise RepositoryUnavailable("the database has no primary, and its standby does not have the key")
+    async def _read_batch(
+        self, reader: KeyReader, queries: list[RecordQuery], *, durable: bool = False
+    ) -> list[QueryResult]:
+        # Take the stamps before the read, so that a write during the read invalidates its result.
+        now = self._clock.monotonic()
+        get_stamp = self._freeze_stamps(queries)
+        results = await reader.find_records(queries, durable=durable)
+        for query, found in zip(queries, results, strict=True):
+            if isinstance(found, FoundRecord):
+                owner = query.owner if isinstance(query, KeyIdQuery) else None
+                self._records.put(found.key_id, (owner, found.record), now, get_stamp(found.key_id))
+                if isinstance(query, AliasQuery):
+                    self._aliases.put(query, found.key_id, now, get_stamp(query))
+        return results
+
+    def _freeze_stamps(self, queries: list[RecordQuery]) -> Callable[[Hashable], int]:
+        key_ids: list[Hashable] = [query.key_id for query in queries if isinstance(query, KeyIdQuery)]
+        if len(key_ids) < len(queries):
+            # An alias may point to any key.
+            return self._stamps.freeze_versions()
+        return {key_id: self._stamps.get_cache_version(key_id) for key_id in key_ids}.__getitem__
 
 
 class _TtlCache(Generic[K, V]):

@@ -1,5 +1,7 @@
 """Records each change to keys in the transaction that makes the change. A coordinator later moves it to the journal."""
 
+from collections.abc import Sequence
+from functools import cache
 from typing import Final
 
 from msgspec.structs import replace
@@ -7,11 +9,12 @@ from msgspec.structs import replace
 from keystead.core import journal
 from keystead.core.array_patches import build_patch
 from keystead.core.format_level import get_level_of_schema_revision
-from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyTransaction
+from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyChange, KeyTransaction
 from keystead.errors import ChangesStopped
 from keystead.identifiers import KeyId
 from keystead.persistence.database import Queries, Statement, Transaction
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
+from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 
 FIRST_SCHEMA_REVISION_WITH_JOURNAL: Final = "0011"
 INSERT_PENDING_CHANGE: Final = "INSERT INTO journal_pending (content) VALUES (?)"
@@ -49,9 +52,7 @@ class ChangeRecorder:
         After running it, pass the row counts to ``require_journal_rows_inserted``. The list is empty while the database
         lacks the journal's tables: during an upgrade, a front end may start before the coordinator that creates them.
         """
-        if not self._has_journal:
-            self._has_journal = await has_journal(transaction)
-        if not self._has_journal:
+        if not await self._can_record(transaction):
             return []
         return [(INSERT_PENDING_CHANGE if revokes_access else _INSERT_CHANGE_UNLESS_WRITES_BLOCKED, (content,))]
 
@@ -59,11 +60,39 @@ class ChangeRecorder:
         """Record a change in the journal; raises ChangesStopped while writes are blocked after a data loss."""
         await execute_journal_statements(await self.build_statements(content, transaction), transaction)
 
+    async def record_uses(self, uses: Sequence[KeyChange], transaction: Transaction) -> None:
+        """Record last-use updates with one statement; raises ChangesStopped like ``record``.
+
+        Each key gets a change of its own. The recovery of lost changes skips a whole change if one of its keys has been
+        modified since, which would leave the other keys unusable.
+        """
+        if not uses or not await self._can_record(transaction):
+            return
+        has_own_type = await self._can_record_uses_and_patches(transaction)
+        event_type = journal.KeysUsedEvent if has_own_type else journal.KeysChangedEvent
+        rows = [(journal.CHANGE_CODEC.encode(event_type(KeyTransaction((use,)))),) for use in uses]
+        statement = _build_insert_of_changes(round_up_row_count(rows))
+        await execute_journal_statements([(statement, flatten_rows(rows))], transaction)
+
+    async def _can_record(self, transaction: Transaction) -> bool:
+        if not self._has_journal:
+            self._has_journal = await has_journal(transaction)
+        return self._has_journal
+
     async def _can_record_uses_and_patches(self, transaction: Transaction) -> bool:
         if self._format_level < journal.MIN_FORMAT_LEVEL_FOR_USES_AND_PATCHES:
             revisions = await transaction.fetch(SELECT_INSTALLED_REVISIONS)
             self._format_level = get_level_of_schema_revision(revisions[0][0])
         return self._format_level >= journal.MIN_FORMAT_LEVEL_FOR_USES_AND_PATCHES
+
+
+@cache
+def _build_insert_of_changes(changes: int) -> str:
+    """Return ``_INSERT_CHANGE_UNLESS_WRITES_BLOCKED`` for several changes."""
+    return f"""
+INSERT INTO journal_pending (content) SELECT column1 FROM (VALUES {build_placeholders(changes, "BLOB")}) AS new
+WHERE column1 IS NOT NULL AND NOT EXISTS (SELECT 1 FROM lost_changes WHERE recovered = 0)
+"""  # noqa: S608 - question marks
 
 
 def _has_many_grants(change: KeyTransaction) -> bool:

@@ -1,7 +1,9 @@
 """Reads the key repository. Each result comes from one statement, so it is one snapshot."""
 
-from collections.abc import Mapping
-from typing import Final
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Any, Final
 
 from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
@@ -12,10 +14,19 @@ from keystead.core.keys.record import (
     KeyOwner,
     KeyRecord,
 )
-from keystead.core.keys.repository import KeyReader, SealedMetadataReader
+from keystead.core.keys.repository import (
+    AliasQuery,
+    FoundRecord,
+    KeyIdQuery,
+    KeyReader,
+    QueryResult,
+    RecordQuery,
+    SealedMetadataReader,
+)
 from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
+from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 
 ROW_KIND_FOR_ROLLED_BACK_KEY: Final = "rolled_back"
 """The ``kind`` in ``key_attachments`` of a row that flags a key for which the database has lost changes.
@@ -65,6 +76,34 @@ SELECT_KEYS_AWAITING_REPLICATION: Final = (
 COUNT_KEYS_SQL: Final = "SELECT CAST(coalesce(sum(amount), 0) AS BIGINT) FROM living_keys"
 
 
+@cache
+def build_records_query(keys: int, aliases: int) -> str:
+    """Return a query for the records of several keys, which are given by ID or by alias.
+
+    Its parameters are the account, region and name of each alias, followed by the key IDs. Each row has a key ID, then
+    an alias name or NULL, and then the columns of ``SELECT_KEY_RECORD``.
+    """
+    tables, sources, alias_rows = [], [], ""
+    if aliases:
+        tables.append(f"""named AS (
+SELECT key_id, account, region, name FROM (VALUES {build_placeholders(aliases, "TEXT", "TEXT", "TEXT")}) AS given
+JOIN aliases ON account = given.column1 AND region = given.column2 AND name = given.column3
+)""")  # noqa: S608 - question marks
+        sources.append("SELECT key_id FROM named")
+        alias_rows = "UNION ALL SELECT key_id, name, '', NULL, NULL, account, region FROM named"
+    if keys:
+        sources.append(f"VALUES {build_placeholders(keys, 'TEXT')}")
+    tables.append(f"wanted (key_id) AS ({' UNION ALL '.join(sources)})")
+    is_wanted = "key_id IN (SELECT key_id FROM wanted)"
+    return f"""
+WITH {", ".join(tables)}
+SELECT key_id, CAST(NULL AS TEXT), '', CAST(NULL AS BIGINT), head, account, region FROM keys WHERE {is_wanted}
+UNION ALL SELECT key_id, NULL, '', version, token, NULL, NULL FROM key_tokens WHERE {is_wanted}
+UNION ALL SELECT key_id, NULL, kind, 0, content, NULL, NULL FROM key_attachments WHERE {is_wanted}
+{alias_rows}
+"""  # noqa: S608 - question marks
+
+
 class SqlKeyReader(KeyReader, SealedMetadataReader):
     """Reads the keys in a database."""
 
@@ -91,6 +130,28 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
             return None
         rows = await self._database.fetch(SELECT_ALIAS_TARGET, (account, region, name))
         return KeyId(_require_str(rows[0][0])) if rows else None
+
+    async def find_records(self, queries: Sequence[RecordQuery], *, durable: bool = False) -> list[QueryResult]:
+        """Return a result for each query, from one statement. A malformed record affects only its own queries."""
+        keys = {(query.key_id,): None for query in queries if isinstance(query, KeyIdQuery)}
+        aliases = {(q.account, q.region, q.name): None for q in queries if isinstance(q, AliasQuery)}
+        # Clients can send any name. PostgreSQL rejects this character, which would fail the queries of other clients.
+        key_rows = [row for row in keys if "\0" not in row[0]]
+        alias_rows = [row for row in aliases if "\0" not in "".join(row)]
+        if not key_rows and not alias_rows:
+            return [None] * len(queries)
+        statement = build_records_query(round_up_row_count(key_rows), round_up_row_count(alias_rows))
+        fetch = self._database.fetch_durable_rows if durable else self._database.fetch
+        rows = await fetch(statement, flatten_rows(alias_rows) + flatten_rows(key_rows))
+
+        targets: dict[AliasQuery, object] = {}
+        rows_by_key: defaultdict[object, list[Sequence[Any]]] = defaultdict(list)
+        for row in rows:
+            if row[1] is None:
+                rows_by_key[row[0]].append(row[2:])
+            else:
+                targets[AliasQuery(row[5], row[6], row[1])] = row[0]
+        return [_build_query_result(query, targets, rows_by_key) for query in queries]
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page of an account's keys, ordered by key ID; raises RecordError for a malformed row."""
@@ -162,15 +223,31 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         return [(KeyId(_require_str(key_id)), _require_bytes(head)) for key_id, head in rows]
 
 
+def _build_query_result(
+    query: RecordQuery, targets: Mapping[AliasQuery, object], rows_by_key: Mapping[object, Rows]
+) -> QueryResult:
+    try:
+        if isinstance(query, KeyIdQuery):
+            key_id, owner = query.key_id, query.owner
+        elif query in targets:
+            key_id, owner = KeyId(_require_str(targets[query])), None
+        else:
+            return None
+        record = _build_key_record(rows_by_key[key_id], owner) if key_id in rows_by_key else None
+    except (KeyRolledBack, RecordError) as error:
+        return error
+    return None if record is None else FoundRecord(key_id, record)
+
+
 def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
     head = b""
     tokens: dict[int, bytes] = {}
     attachments: dict[str, bytes] = {}
-    for kind, version, content, *stored_owner in rows:
+    for kind, version, content, account, region in rows:
         if kind:
             attachments[_require_str(kind)] = _require_bytes(content)
         elif version is None:
-            if owner is not None and tuple(stored_owner) != owner:
+            if owner is not None and (account, region) != owner:
                 return None
             head = _require_bytes(content)
         else:

@@ -4,8 +4,9 @@ One transaction checks that the domain key still accepts new records (the *write
 if it has not changed since it was read, and adds the change to the journal.
 """
 
-from functools import partial
-from typing import Final
+from collections.abc import Sequence
+from functools import cache, partial
+from typing import Final, TypeVar
 
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.journal import CHANGE_CODEC, KeyRemovedEvent
@@ -20,13 +21,16 @@ from keystead.core.keys.record import (
 from keystead.core.keys.repository import KeyWriter, WriteFenceForDomainKeys
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
+from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork, Value
 from keystead.persistence.journal_pending import (
     ChangeRecorder,
     execute_journal_statements,
     require_journal_rows_inserted,
 )
+from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 from keystead.primitives.digest import sha256
+
+T = TypeVar("T")
 
 IS_DOMAIN_KEY_WRITABLE_SQL: Final = "SELECT writable FROM domain_keys WHERE id = ?"
 INSERT_KEY_SQL: Final = """
@@ -67,6 +71,19 @@ REGISTER_WRITABLE_DOMAIN_KEY_SQL: Final = (
     "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
 )
 FORBID_WRITES_UNDER_DOMAIN_KEY_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
+MAX_USES_PER_STATEMENT: Final = 64
+
+
+@cache
+def build_last_use_update_sql(keys: int) -> str:
+    """Return ``UPDATE_KEY_METADATA_SQL`` for several keys. It returns the IDs of the keys that it changed."""
+    placeholders = build_placeholders(keys, "BLOB", "BLOB", "BLOB", "BIGINT", "TEXT", "TEXT", "TEXT", "BLOB")
+    return f"""
+UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3, unsettled = new.column4
+FROM (VALUES {placeholders}) AS new
+WHERE key_id = new.column5 AND account = new.column6 AND region = new.column7 AND head_hash = new.column8
+RETURNING key_id
+"""  # noqa: S608 - question marks
 
 
 class SqlKeyWriter(KeyWriter):
@@ -85,6 +102,10 @@ class SqlKeyWriter(KeyWriter):
             partial(self._apply, change, revokes_access=revokes_access, records_use=records_use), new_key_owner
         )
 
+    async def record_uses(self, uses: Sequence[KeyChange]) -> list[KeyChange]:
+        """Apply last-use updates in one transaction, and return those that were written."""
+        return await self._write(partial(self._record_uses, uses))
+
     async def remove(self, key_id: KeyId, head: bytes) -> None:
         """Delete the records of a key whose metadata no module can decrypt. The account's key count is not reduced."""
         await self._write(partial(self._delete_key_in_transaction, key_id, sha256(head)))
@@ -98,17 +119,33 @@ class SqlKeyWriter(KeyWriter):
         recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
         await write_change(change, self._max_keys, recording, transaction)
 
+    async def _record_uses(self, uses: Sequence[KeyChange], transaction: Transaction) -> list[KeyChange]:
+        domain_keys = sorted({use.head_domain_key for use in uses})
+        writable = [key for key in domain_keys if await _is_domain_key_writable(key, transaction)]
+        # A statement can change a row only once. The last use of a key was computed from its newest record.
+        uses_by_key = {use.key_id: use for use in uses if use.head_domain_key in writable}
+        # Sorted, so that concurrent transactions lock their rows in the same order.
+        rows = [_build_metadata_update_values(uses_by_key[key_id]) for key_id in sorted(uses_by_key)]
+        written = []
+        for start in range(0, len(rows), MAX_USES_PER_STATEMENT):
+            part = rows[start : start + MAX_USES_PER_STATEMENT]
+            changed = await transaction.fetch(build_last_use_update_sql(round_up_row_count(part)), flatten_rows(part))
+            changes = [uses_by_key[key_id] for (key_id,) in changed]
+            await self._recorder.record_uses(changes, transaction)
+            written += changes
+        return written
+
     async def _delete_key_in_transaction(self, key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
         await remove_key(key_id, head_hash, transaction)
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemovedEvent(key_id, head_hash)), transaction)
 
-    async def _write(self, work: TransactionWork[None], new_key_owner: KeyOwner | None = None) -> None:
+    async def _write(self, work: TransactionWork[T], new_key_owner: KeyOwner | None = None) -> T:
         """Run a write transaction. ``new_key_owner`` is the account and region of the key that it creates, if any.
 
         Writes with the same owner are grouped, because they all update the row that counts the owner's keys.
         """
         with mark_durable_write(DurableWriteKind.KEY_CHANGE):
-            await self._database.write(work, new_key_owner)
+            return await self._database.write(work, new_key_owner)
 
 
 class SqlWriteFenceForDomainKeys(WriteFenceForDomainKeys):
@@ -173,9 +210,19 @@ async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Tran
 
     The domain key's row stays locked until the transaction ends, so that a rotation cannot block writes in between.
     """
-    rows = await transaction.fetch_and_lock_rows(IS_DOMAIN_KEY_WRITABLE_SQL, (domain_key,))
-    if not rows or rows[0][0] != 1:
+    if not await _is_domain_key_writable(domain_key, transaction):
         raise FencedError("the domain key takes no new records")
+
+
+async def _is_domain_key_writable(domain_key: DomainKeyId, transaction: Transaction) -> bool:
+    rows = await transaction.fetch_and_lock_rows(IS_DOMAIN_KEY_WRITABLE_SQL, (domain_key,))
+    return bool(rows) and rows[0][0] == 1
+
+
+def _build_metadata_update_values(key: KeyChange) -> tuple[Value, ...]:
+    """Return the parameters of ``UPDATE_KEY_METADATA_SQL``."""
+    state = (key.head, sha256(key.head), key.head_domain_key, int(key.replication_pending))
+    return (*state, key.key_id, key.account, key.region, key.replaces)
 
 
 async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:

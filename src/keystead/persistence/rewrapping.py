@@ -16,6 +16,7 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
 from keystead.persistence.journal_pending import ChangeRecorder
 from keystead.persistence.key_writer import require_writable_domain_key
+from keystead.persistence.value_lists import build_placeholders
 from keystead.primitives.digest import sha256
 
 _IS_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
@@ -84,7 +85,7 @@ def build_metadata_update_sql(keys: int) -> str:
     """
     return f"""
 UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3
-FROM (VALUES {_build_placeholders(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
+FROM (VALUES {build_placeholders(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
 WHERE keys.key_id = new.column4 AND keys.account = new.column5 AND keys.region = new.column6
 AND keys.head_hash = new.column7
 """  # noqa: S608 - question marks
@@ -97,7 +98,7 @@ def build_query_for_keys_by_metadata_hash(keys: int) -> str:
     ``keys`` is the number of keys to check. The query takes two parameters for each key: its ID and the expected hash.
     """
     return f"""
-SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_build_placeholders(keys, "TEXT", "BLOB")}) AS new
+SELECT group_concat(keys.key_id, ' ') FROM (VALUES {build_placeholders(keys, "TEXT", "BLOB")}) AS new
 JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
 """  # noqa: S608 - question marks
 
@@ -110,15 +111,9 @@ def build_key_token_update_sql(tokens: int) -> str:
     """
     return f"""
 UPDATE key_tokens SET domain_key = new.column1, token = new.column2
-FROM (VALUES {_build_placeholders(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new
+FROM (VALUES {build_placeholders(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new
 WHERE key_tokens.key_id = new.column3 AND key_tokens.version = new.column4 AND key_tokens.token = new.column5
 """  # noqa: S608 - question marks
-
-
-def _build_placeholders(rows: int, *types: str) -> str:
-    """Return the placeholders for ``rows`` rows of values. The first row declares their types."""
-    first = ", ".join(f"CAST(? AS {sql_type})" for sql_type in types)
-    return ", ".join([f"({first})", *[f"({', '.join('?' * len(types))})"] * (rows - 1)])
 
 
 class SqlKeysToRewrapReader(repository.KeysToRewrapReader):

@@ -18,7 +18,7 @@ _PENDING_RESULT_SENTINEL: Final = object()
 
 
 class PendingReply(msgspec.Struct, Generic[T], eq=False):
-    """A reply that has not arrived yet. Await it once, from a task or a coroutine run by ``run_coroutine_inline``."""
+    """A reply that has not arrived yet. Only one task, or one coroutine of ``run_coroutine_inline``, may await it."""
 
     _result: Any = _PENDING_RESULT_SENTINEL
     _coroutine: RequestCoroutine | None = None

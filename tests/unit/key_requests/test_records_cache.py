@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from keystead.core.keys.record import AliasChange, KeyOwner, KeyRecord, KeyTransaction
-from keystead.core.operations.references import AliasReference
+from keystead.core.keys.repository import AliasQuery, KeyIdQuery
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.key_requests import records_cache
 from keystead.key_requests.records_cache import RecordsCache
@@ -65,7 +65,7 @@ def test_the_number_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch
     async def script() -> None:
         cache = RecordsCache(await make_repository(), SettableClock(), CacheVersionTable(SystemRandomness()))
         for key_id in (*IDS[:3], IDS[0], IDS[3]):
-            await cache.read_record(key_id)
+            await cache.read_record(KeyIdQuery(key_id))
         kept = [cache.get_cached_record(key_id) is not None for key_id in IDS]
         assert kept == [True, False, True, True]
 
@@ -78,10 +78,10 @@ def test_expired_records_are_evicted() -> None:
     async def script() -> None:
         clock = SettableClock()
         cache = RecordsCache(await make_repository(), clock, CacheVersionTable(SystemRandomness()))
-        await cache.read_record(IDS[0])
+        await cache.read_record(KeyIdQuery(IDS[0]))
         clock.time += 1_500
         assert cache.get_cached_record(IDS[0]) is None
-        await cache.read_record(IDS[1])
+        await cache.read_record(KeyIdQuery(IDS[1]))
         clock.time -= 1_500
         assert cache.get_cached_record(IDS[0]) is None
 
@@ -94,20 +94,20 @@ def test_a_record_read_before_a_change_is_not_cached_after_it() -> None:
     async def script() -> None:
         repository = await make_repository()
         cache = RecordsCache(repository, SettableClock(), CacheVersionTable(SystemRandomness()))
-        alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
+        alias = AliasQuery(ACCOUNT, REGION, AliasName("alias/a"))
         change = KeyTransaction(
             (make_key_update(KeyRecord(b"head 0", {}, {}), b"head 1"),),
-            (AliasChange(ACCOUNT, REGION, alias.alias, KEY, None),),
+            (AliasChange(ACCOUNT, REGION, alias.name, KEY, None),),
         )
-        await repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, alias.alias, IDS[0], None),)))
+        await repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, alias.name, IDS[0], None),)))
 
         async def changed() -> None:
             cache.invalidate(change)
 
         repository.meanwhile = changed
-        assert (await cache.read_record(KEY)) is not None
+        assert (await cache.read_record(KeyIdQuery(KEY))) is not None
         assert cache.get_cached_record(KEY) is None
-        assert (await cache.read_alias(alias)) == IDS[0]
+        assert (await cache.read_record(alias)).key_id == IDS[0]
         assert cache.get_cached_alias(alias) is None
 
     asyncio.run(script())
@@ -119,16 +119,16 @@ def test_a_record_changed_by_another_front_end_is_read_again() -> None:
     async def script() -> None:
         repository, stamps = await make_repository(), CacheVersionTable(SystemRandomness())
         ours, theirs = (RecordsCache(repository, SettableClock(), stamps) for _ in range(2))
-        alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
-        await repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, alias.alias, KEY, None),)))
-        await ours.read_record(KEY)
-        await ours.read_alias(alias)
+        alias = AliasQuery(ACCOUNT, REGION, AliasName("alias/a"))
+        await repository.apply(KeyTransaction((), (AliasChange(ACCOUNT, REGION, alias.name, KEY, None),)))
+        await ours.read_record(KeyIdQuery(KEY))
+        await ours.read_record(alias)
         assert ours.get_cached_record(KEY) is not None
         assert ours.get_cached_alias(alias) == KEY
         theirs.invalidate(
             KeyTransaction(
                 (make_key_update(KeyRecord(b"head 0", {}, {}), b"head 1"),),
-                (AliasChange(ACCOUNT, REGION, alias.alias, IDS[0], KEY),),
+                (AliasChange(ACCOUNT, REGION, alias.name, IDS[0], KEY),),
             )
         )
         assert ours.get_cached_record(KEY) is None

@@ -3,10 +3,42 @@
 Every method may raise RepositoryUnavailable. Data from a reader is untrusted until a module has verified it.
 """
 
-from typing import Protocol
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Protocol, TypeAlias
 
-from keystead.core.keys.record import KeyOwner, KeyRecord, KeyTransaction
+import msgspec
+
+from keystead.core.keys.record import KeyChange, KeyOwner, KeyRecord, KeyTransaction
+from keystead.errors import ConflictError, FencedError, KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
+
+
+class KeyIdQuery(msgspec.Struct, frozen=True, gc=False):
+    """Asks for the record of the key with this ID. With ``owner``, a key of another account or region is not found."""
+
+    key_id: KeyId
+    owner: KeyOwner | None = None
+
+
+class AliasQuery(msgspec.Struct, frozen=True, gc=False):
+    """Asks for the record of the key that an alias points to according to the index."""
+
+    account: AccountId
+    region: Region
+    name: AliasName
+
+
+class FoundRecord(msgspec.Struct, frozen=True, gc=False):
+    """The key that a query found."""
+
+    key_id: KeyId
+    record: KeyRecord
+
+
+RecordQuery: TypeAlias = KeyIdQuery | AliasQuery
+QueryResult: TypeAlias = FoundRecord | KeyRolledBack | RecordError | None
+"""The key, the reason why its record cannot be used, or None if there is no such key."""
 
 
 class KeyReader(Protocol):
@@ -23,6 +55,25 @@ class KeyReader(Protocol):
 
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the id of the key that an alias points to according to the index, or None."""
+
+    async def find_records(self, queries: Sequence[RecordQuery], *, durable: bool = False) -> list[QueryResult]:
+        """Return a result for each query; with ``durable``, only once a database failover can no longer discard it.
+
+        This default reads one key at a time. A database overrides it to read all of them with one statement.
+        """
+        read = self.get_durable_record if durable else self.get_record
+        results: list[QueryResult] = []
+        for query in queries:
+            try:
+                if isinstance(query, AliasQuery):
+                    key_id, owner = await self.resolve_alias(query.account, query.region, query.name), None
+                else:
+                    key_id, owner = query.key_id, query.owner
+                record = None if key_id is None else await read(key_id, owner)
+                results.append(None if key_id is None or record is None else FoundRecord(key_id, record))
+            except (KeyRolledBack, RecordError) as error:
+                results.append(error)
+        return results
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return up to ``limit`` key records whose IDs come after ``after``, sorted by ID.
@@ -100,6 +151,20 @@ class KeyWriter(Protocol):
             QuotaExceeded: the account has too many keys in the region. Deleted keys do not count.
             FencedError: a domain key in the change is unknown, or writes under it have been blocked.
         """
+
+    async def record_uses(self, uses: Sequence[KeyChange]) -> list[KeyChange]:
+        """Apply changes that only update a key's last use, and return those that are now durable.
+
+        A change is skipped if ``apply`` would raise ConflictError or FencedError for it. Raises ChangesStopped.
+
+        This default writes one key at a time. A database overrides it to write all of them in one transaction.
+        """
+        written = []
+        for use in uses:
+            with suppress(ConflictError, FencedError):
+                await self.apply(KeyTransaction((use,)), records_use=True)
+                written.append(use)
+        return written
 
 
 class WriteFenceForDomainKeys(Protocol):

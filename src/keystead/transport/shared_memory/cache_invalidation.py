@@ -1,6 +1,6 @@
 """Invalidates cached keys and aliases in all front ends on a host, through version stamps in shared memory."""
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from mmap import mmap
 from typing import Final
 
@@ -26,6 +26,11 @@ class CacheVersionTable:
     def get_cache_version(self, key_or_alias: Hashable) -> int:
         """Return the version stamp of a key or alias. A cached copy is valid only while the stamp is unchanged."""
         return self._stamps[hash(key_or_alias) % _INVALIDATION_TABLE_SLOTS]
+
+    def freeze_versions(self) -> Callable[[Hashable], int]:
+        """Return a function like ``get_cache_version`` that keeps returning the current stamps."""
+        stamps = memoryview(self._stamps.tobytes()).cast("Q")
+        return lambda key_or_alias: stamps[hash(key_or_alias) % _INVALIDATION_TABLE_SLOTS]
 
     def invalidate(self, key_or_alias: Hashable) -> None:
         """Give a key or alias a new version, which invalidates the copies that this host's front ends have cached."""

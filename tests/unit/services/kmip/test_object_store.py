@@ -123,6 +123,8 @@ class Installation:
         """Tell the module of written records."""
         self.front_end.announce_written_metadata(*heads)
 
+    record_uses = MemoryKeyRepository.record_uses
+
     async def apply(self, change: KeyTransaction, **options: bool) -> None:
         """Write a change, and then lose the confirmation if a test says so."""
         await self.repository.apply(change, **options)
