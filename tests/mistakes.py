@@ -152,7 +152,7 @@ _TOKEN_MISTAKES = {
         _TRUST, "re.match(rest, literal.removeprefix(start)) is None", _TRUST_TESTS
     ),
     "a role for everybody admits tokens": Mistake(
-        _TRUST, "(provider in list_providers(statement) and not ", "(not ", _WEB_IDENTITY_TESTS
+        _TRUST, "issuer.name in list_providers(statement) and not ", "not ", _WEB_IDENTITY_TESTS
     ),
     "a withdrawn membership claim still counts": Mistake(
         _TRUST, " and not _explain_overbroad_statement(statement, (issuer,))", "", _WEB_IDENTITY_TESTS

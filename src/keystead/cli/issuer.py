@@ -55,7 +55,11 @@ def put(  # noqa: PLR0913, options of a command
         ),
     ] = None,
     accept_access_tokens: Annotated[
-        bool, typer.Option("--accept-access-tokens", help="Also accept OAuth access tokens of the type at+jwt.")
+        bool,
+        typer.Option(
+            "--accept-access-tokens",
+            help="Also accept OAuth access tokens, and tokens that were issued to other applications.",
+        ),
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,

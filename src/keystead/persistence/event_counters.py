@@ -6,7 +6,7 @@ depends on how many different callers and keys were active in each slot, and not
 
 import sqlite3
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
@@ -25,8 +25,12 @@ COUNTER_SCHEMA: Final = """
         account INTEGER, key INTEGER, arn TEXT, events INTEGER, PRIMARY KEY (account, key)
     ) WITHOUT ROWID;
 """
-MAX_COUNTERS_PER_QUERY: Final = 1_000_000
-"""Stops one account from monopolizing the event reader. A query that reaches the limit omits its oldest periods."""
+MAX_COUNTERS_PER_QUERY: Final = 120_000
+"""The counters that a query may read for its periods, and again for its keys, at all modules of a host together.
+
+One thread serves all accounts, so an account that uses its whole request quota must leave most of the time to others.
+A query that reaches the limit omits its oldest periods.
+"""
 _PLACEHOLDER_FOR_ALL_KEYS: Final = 0
 """Takes the place of a key's hash in the counters that are not specific to one key."""
 _FILTER_CONDITION_SQL: Final = """
@@ -34,9 +38,13 @@ _FILTER_CONDITION_SQL: Final = """
     AND (:operations IS NULL OR operation IN (SELECT value FROM json_each(:operations)))
 """
 _SELECT_TIME_SLOT_COUNTS: Final = f"""
-    SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM counters
-    WHERE account = :account AND slot = :slot AND key = :key GROUP BY caller, operation, has_error
+    SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*)
+    FROM (SELECT * FROM counters WHERE account = :account AND slot = :slot AND key = :key LIMIT :limit)
+    GROUP BY caller, operation, has_error
 """  # noqa: S608 - only constants
+_SELECT_PREVIOUS_TIME_SLOT: Final = """
+    SELECT max(slot) FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
+"""
 _SELECT_FIRST_TIME_SLOT_OVER_LIMIT: Final = """
     SELECT slot FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
     ORDER BY slot DESC LIMIT 1 OFFSET :limit
@@ -93,10 +101,11 @@ def update_counters(database: sqlite3.Connection, account: int, changes: Mapping
     )
 
 
-def read_totals(database: sqlite3.Connection, account: int | None, query: CountQuery) -> EventTotals:
+def read_totals(database: sqlite3.Connection, account: int | None, query: CountQuery, modules: int) -> EventTotals:
     """Count the audit events that match a query.
 
-    ``account`` is the account's row ID in the index, or None if it has no row yet.
+    ``account`` is the account's row ID in the index, or None if it has no row yet. ``modules`` is the number of
+    modules that share the query's limit.
     """
     parameters = {
         "account": account,
@@ -107,16 +116,18 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
     }
     periods = [[0, 0] for _ in range(query.periods)]
     callers, operations = Counter[str](), Counter[str]()
-    since, remaining = 0, MAX_COUNTERS_PER_QUERY
-    for slot in reversed(query.time_slots):
-        if remaining <= 0:
+    limit = MAX_COUNTERS_PER_QUERY // modules
+    since, remaining = 0, limit
+    for slot in _iter_used_slots(database, account, query.time_slots):
+        rows = database.execute(
+            _SELECT_TIME_SLOT_COUNTS, parameters | {"slot": slot, "limit": remaining + 1}
+        ).fetchall()
+        remaining -= sum([row[-1] for row in rows])
+        if remaining < 0:
             since = (slot + 1) * TIME_SLOT_DURATION_MS
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
-        for caller, operation, has_error, events, read in database.execute(
-            _SELECT_TIME_SLOT_COUNTS, parameters | {"slot": slot}
-        ):
-            remaining -= read
+        for caller, operation, has_error, events, _ in rows:
             if events:
                 period[has_error] += events
                 callers[caller] += events
@@ -124,7 +135,7 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
     keys, keys_since = (
         (_report_event_count_for_one_key(database, parameters, callers.total()), 0)
         if query.key
-        else _rank_keys_by_event_count(database, parameters, query.time_slots)
+        else _rank_keys_by_event_count(database, parameters, query.time_slots, limit)
     )
     return EventTotals(
         since=since,
@@ -136,6 +147,14 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
     )
 
 
+def _iter_used_slots(database: sqlite3.Connection, account: int | None, slots: range) -> Iterator[int]:
+    """Yield the slots in which an account has counters, newest first."""
+    bounds = {"account": account, "first": slots[0], "last": slots[-1]}
+    while (slot := database.execute(_SELECT_PREVIOUS_TIME_SLOT, bounds).fetchone()[0]) is not None:
+        yield slot
+        bounds["last"] = slot - 1
+
+
 def _report_event_count_for_one_key(
     database: sqlite3.Connection, parameters: Mapping[str, object], events: int
 ) -> Ranking:
@@ -144,14 +163,14 @@ def _report_event_count_for_one_key(
 
 
 def _rank_keys_by_event_count(
-    database: sqlite3.Connection, parameters: Mapping[str, object], slots: range
+    database: sqlite3.Connection, parameters: Mapping[str, object], slots: range, limit: int
 ) -> tuple[Ranking, int]:
     """Return the KMS keys with the most audit events, and the time from which events were counted.
 
-    A query reads at most MAX_COUNTERS_PER_QUERY counters, and leaves out the oldest events if it would need more. The
+    A query reads at most ``limit`` counters, and leaves out the oldest events if it would need more. The
     returned time is 0 if nothing was left out.
     """
-    bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
+    bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": limit}
     omitted = database.execute(_SELECT_FIRST_TIME_SLOT_OVER_LIMIT, bounded).fetchone()
     first = slots[0] if omitted is None else omitted[0] + 1
     ranking = tuple(database.execute(_SELECT_BUSIEST_KEYS, bounded | {"first": first}))

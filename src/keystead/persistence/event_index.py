@@ -285,10 +285,10 @@ class EventIndex:
                 f"{columns} WHERE account = ? AND before < ? ORDER BY before DESC", (known, last)
             )
 
-    def count_events(self, module: ModuleId, query: CountQuery) -> EventTotals:
-        """Count the indexed events that match a query."""
+    def count_events(self, module: ModuleId, query: CountQuery, modules: int) -> EventTotals:
+        """Count one module's indexed events that match a query, whose limit ``modules`` modules share."""
         account = self._find_account_id(module, query.account)
-        totals = read_totals(self._database, account, query)
+        totals = read_totals(self._database, account, query, modules)
         newest_uncounted = self._database.execute(
             "SELECT time FROM uses WHERE account = ?1 AND before < (SELECT uncounted FROM accounts WHERE id = ?1) "
             "ORDER BY before DESC LIMIT 1",

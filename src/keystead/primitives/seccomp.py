@@ -104,6 +104,8 @@ _FIRST_POST_LINUX_5_0_SYSCALL: Final = 424
 _PR_SET_SECCOMP: Final = 22
 _SECCOMP_MODE_FILTER: Final = 2
 _CLONE_THREAD: Final = 0x00010000
+_TCGETS2: Final = 0x802C542A
+"""Reads terminal settings, like TCGETS. glibc uses it for isatty since version 2.42."""
 _FIONBIO: Final = 0x5421
 
 _SOCK_FPROG: Final = Struct("@HP")
@@ -171,7 +173,7 @@ def _get_argument_rules() -> Mapping[str, _ArgumentRule]:
     return {
         "clone": _ArgumentRule(0, (_CLONE_THREAD,), _CLONE_THREAD),
         "fcntl": _ArgumentRule(1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)),
-        "ioctl": _ArgumentRule(1, (_FIONBIO, termios.FIOCLEX, termios.TCGETS)),
+        "ioctl": _ArgumentRule(1, (_FIONBIO, termios.FIOCLEX, termios.TCGETS, _TCGETS2)),
         "mmap": _ArgumentRule(2, (0,), PROT_EXEC),
         "mprotect": _ArgumentRule(2, (0,), PROT_EXEC),
         "socket": _ArgumentRule(0, (socket.AF_UNIX,)),

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey, RSAPublicNumbers
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_public_key
 
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives.public_keys import verify
@@ -35,6 +35,8 @@ _ECDSA_COMPONENT_BYTES: Final = MappingProxyType({"ES256": 32, "ES384": 48, "ES5
 _RSA_ALGORITHMS: Final = tuple(name for name in _KMS_ALGORITHM_NAMES if name.startswith(("RS", "PS")))
 _ALLOWED_RSA_BITS: Final = range(2_048, 8_193)
 _MAX_MODULUS_BYTES: Final = 1_024
+_MAX_EXPONENT_BITS: Final = 33
+"""Providers use 65,537. With an exponent as long as the modulus, a verification takes hundreds of times longer."""
 
 
 def decode_base64url(text: str) -> bytes:
@@ -65,6 +67,8 @@ def load_json_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], b
                 modulus, exponent = _read_integer(members, "n"), _read_integer(members, "e")
                 if modulus.bit_length() not in _ALLOWED_RSA_BITS:
                     raise FormatError("an RSA key must have 2,048 to 8,192 bits")
+                if exponent.bit_length() > _MAX_EXPONENT_BITS:
+                    raise FormatError(f"the exponent of an RSA key must have at most {_MAX_EXPONENT_BITS} bits")
                 return _select_algorithms(members, *_RSA_ALGORITHMS), _encode_public_key(
                     RSAPublicNumbers(exponent, modulus).public_key()
                 )
@@ -83,6 +87,10 @@ def load_json_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], b
 
 def verify_web_signature(algorithm: str, public: bytes, message: bytes, signature: bytes) -> None:
     """Raise SignatureError unless the signature verifies under a key that ``load_json_web_key`` returned."""
+    key = load_der_public_key(public)
+    # The identity store may hold a key that was registered without this limit.
+    if isinstance(key, RSAPublicKey) and key.public_numbers().e.bit_length() > _MAX_EXPONENT_BITS:
+        raise SignatureError("the key's exponent is too long")
     size = _ECDSA_COMPONENT_BYTES.get(algorithm)
     if size is not None:
         if len(signature) != 2 * size:

@@ -179,3 +179,12 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
     assert shell.run_principal("check")[0] == ExitStatus.DONE
     assert "role/groups: Statement 1 has no effect" in shell.put("shop.example", "--audience", "keys")[2]
     assert "role/sub: Statement 1 names the provider" in shell.run("remove", "shop.example")[2]
+
+
+def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:
+    shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")
+    assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2] == ""
+    told = shell.run("put", "shop.example", "--audience", "other")[2]
+    assert "--subject-claim: was upn, is now sub" in told
+    assert "--audience: was keys, is now other" in told
+    assert "--keys: was supplied in a file, is now fetched" in told

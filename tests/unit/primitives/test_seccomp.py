@@ -114,6 +114,19 @@ def test_a_module_s_system_calls_succeed(tmp_path: Path) -> None:
     assert _run(MODULE_WORKLOAD_PROGRAM, str(tmp_path)) == "all done\n"
 
 
+TERMINAL_QUERY_PROGRAM = """
+import fcntl, os
+from keystead.primitives.process_hardening import harden_process
+terminal = os.openpty()[1]
+assert harden_process(strict=False, confined=True).confined
+print(len(fcntl.ioctl(terminal, 0x802C542A, bytes(44))))
+"""
+
+
+def test_the_terminal_query_of_glibc_2_42_succeeds() -> None:
+    assert _run(TERMINAL_QUERY_PROGRAM) == "44\n"
+
+
 OLDER_PYTHON_BUILD = """
 import ctypes, os, platform, sys
 from pathlib import Path

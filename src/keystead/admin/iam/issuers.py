@@ -1,7 +1,7 @@
 """``keystead principal issuer``: registers the identity providers whose tokens can be used to assume roles."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import chdir
 from pathlib import Path
 from typing import Final
@@ -100,10 +100,37 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         print_json(_build_report(issuer, account, ()))
     else:
         print_lines(issuer.format_arn(account))
+    for before in stored.issuers:
+        if before.name == name and (changes := list(_list_changed_settings(before, issuer))):
+            print_message(f"changed the settings of {name}; repeat every option that should stay:", *changes)
+    if issuer.accepts_access_tokens:
+        print_message(
+            "warning: every application that gets access tokens for these audiences can assume the roles of its users. "
+            f"To admit only some, test {name}:azp or {name}:client_id in the trust policies"
+        )
     _warn_about_affected_roles(stored, changed)
     if issuer.is_fetched:
         print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
     return ExitStatus.DONE
+
+
+def _list_changed_settings(before: issuers.Issuer, after: issuers.Issuer) -> Iterator[str]:
+    """Describe each setting that differs, with the old value that is needed to restore it."""
+    old_settings = _describe_settings(before)
+    for option, new in _describe_settings(after).items():
+        if old_settings[option] != new:
+            yield f"{option}: was {old_settings[option]}, is now {new}"
+
+
+def _describe_settings(issuer: issuers.Issuer) -> dict[str, str]:
+    return {
+        "--url": issuer.url,
+        "--keys": "fetched from the issuer" if issuer.is_fetched else "supplied in a file",
+        "--audience": ", ".join(sorted(issuer.audiences)),
+        "--subject-claim": issuer.subject,
+        "--membership-claim": ", ".join(sorted(issuer.membership_claims)) or "none",
+        "--accept-access-tokens": "on" if issuer.accepts_access_tokens else "off",
+    }
 
 
 def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:

@@ -7,13 +7,13 @@ trust policies refer to that name.
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping
-from types import MappingProxyType
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.identities.shared_issuers import get_tenant_claims
 from keystead.core.policy.condition_keys import fold_case
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.identifiers import PARTITION
@@ -42,17 +42,6 @@ _FORBIDDEN_MEMBERSHIP_CLAIMS: Final = frozenset(
         "sub",  # trust policies check the subject separately
     )
 )
-_TENANT_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
-    {
-        "token.actions.githubusercontent.com": ("repository_owner_id", "repository_id", "enterprise_id"),
-        "gitlab.com": ("namespace_id", "project_id"),
-        "accounts.google.com": ("hd",),
-        "login.microsoftonline.com": ("tid",),
-        "sts.windows.net": ("tid",),
-        "app.terraform.io": ("terraform_organization_id",),
-    }
-)
-"""For public issuers that serve many organizations, the claims that identify one organization."""
 LEGACY_ISSUER_FIELD_COUNT: Final = 6
 """Number of fields that an issuer has before format level 4."""
 DEFAULT_SUBJECT_CLAIM: Final = "sub"
@@ -85,7 +74,7 @@ class Issuer(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     membership_claims: tuple[str, ...] = ()
     """Claims that prove membership of the organization. Trust policies may rely on them instead of the subject."""
     accepts_access_tokens: bool = False
-    """Whether tokens of the type ``at+jwt`` are accepted."""
+    """Whether access tokens are accepted, whichever application they were issued to."""
 
     @property
     def needs_format_level_4(self) -> bool:
@@ -178,12 +167,6 @@ def _is_valid_key_id(key_id: object) -> bool:
 def normalize_claim_path(path: str) -> str:
     """Return the path of a claim with dots in place of slashes, since both may separate nested claims."""
     return path.replace("/", ".")
-
-
-def get_tenant_claims(url: str) -> tuple[str, ...]:
-    """Return the claims that identify a customer of a well-known shared issuer; empty for other issuers."""
-    host = url.lower().removeprefix(_HTTPS_PREFIX).partition("/")[0]
-    return _TENANT_CLAIMS.get(host, ())
 
 
 def check_issuer(issuer: Issuer) -> None:

@@ -4,15 +4,16 @@ Verification follows RFC 8725. A token's header only selects one of the issuer's
 algorithm, supply a key location or require extensions.
 """
 
-from collections import deque
+import re
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from keystead.core.identities.issuers import Issuer, IssuerKey, normalize_claim_path, parse_strict_json
 from keystead.core.identities.session import format_iso_time
-from keystead.core.policy.condition_keys import ConditionValue, fold_case, group_by_condition_key
+from keystead.core.policy.condition_keys import ConditionValue, fold_case
 from keystead.errors import FormatError, ServiceError, SignatureError
 from keystead.primitives.web_keys import decode_base64url, is_supported_algorithm, verify_web_signature
 
@@ -28,6 +29,16 @@ _JWT_PART_COUNT: Final = 3
 _MAX_SUBJECT_CHARACTERS: Final = 255
 _MAX_CLAIM_PATH_CHARACTERS: Final = 512
 """No policy can have a longer condition key."""
+_MAX_KEYS_TRIED_PER_TOKEN: Final = 16
+"""Anyone can send a token, and each key costs a signature verification on the thread that authenticates all key use."""
+_ACCESS_TOKEN_TYPE_CLAIMS: Final = ("bearer", "dpop")
+"""Keycloak gives every token the typ header JWT, and names the real type in a typ claim."""
+_UNSUPPORTED_TYPE_CLAIMS: Final = ("logout", "offline", "refresh")
+_OBJECT_CLAIM_VALUE: Final = "{}"
+"""The value of the condition key of a claim that is a JSON object, so that the operator Null finds the claim."""
+_OKTA_ID_TOKEN_PREFIX: Final = "ID."  # noqa: S105 - not a secret
+"""Begins the jti claim of Okta's ID tokens, also under a custom domain."""
+_OKTA_URL_PATTERN: Final = re.compile(r"https://[^/]+\.okta(?:preview|-emea)?\.com(?:/.*)?")
 _INVALID_TOKEN_CODE: Final = "InvalidIdentityToken"  # noqa: S105 - not a secret
 
 
@@ -52,6 +63,14 @@ class RejectedToken(ServiceError):
         """The explanation for the audit trail."""
 
 
+class _Claim(NamedTuple):
+    """A claim at any depth of a token."""
+
+    path: str
+    folded_path: str
+    value: str
+
+
 class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """The subject of a verified token."""
 
@@ -64,17 +83,29 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
 
     The names of nested claims are joined by dots. Slashes within names also become dots.
     """
+    withheld_claims: frozenset[str] = frozenset()
+    """The case-folded names of the claims that the subject may have, but that the issuer has left out of the token."""
 
     def get_claims_for_condition_keys(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
         """Return the token's claim values for these policy condition keys.
 
         A condition key may write the path of a nested claim with dots or with slashes.
         """
-        prefix = fold_case(f"{self.issuer.name}:")
-        own_keys = {
-            key: prefix + normalize_claim_path(key.removeprefix(prefix)) for key in keys if key.startswith(prefix)
-        }
+        own_keys = {key: self._prefix + path for key, path in self._find_claim_paths(keys)}
         return {key: self.conditions[own] for key, own in own_keys.items() if own in self.conditions}
+
+    def select_withheld_keys(self, keys: Iterable[str]) -> frozenset[str]:
+        """Return those of the policy condition keys that refer to a withheld claim, or to one of its members."""
+        prefixes = tuple([f"{claim}." for claim in self.withheld_claims])
+        return frozenset([key for key, path in self._find_claim_paths(keys) if f"{path}.".startswith(prefixes)])
+
+    @property
+    def _prefix(self) -> str:
+        return fold_case(f"{self.issuer.name}:")
+
+    def _find_claim_paths(self, keys: Iterable[str]) -> list[tuple[str, str]]:
+        prefix = self._prefix
+        return [(key, normalize_claim_path(key.removeprefix(prefix))) for key in keys if key.startswith(prefix)]
 
 
 def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
@@ -106,10 +137,11 @@ def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity
     audiences = _list_strings_in_claim(claims.get("aud"))
     accepted = [audience for audience in audiences if audience in issuer.audiences]
     try:
-        _check_type(header, issuer)
+        _check_type(header, claims, issuer)
         _check_times(claims, now)
         if not accepted:
             raise _build_invalid_token_error("Incorrect token audience")
+        accepted = _check_application(claims, issuer, accepted)
         _check_claims(claims, issuer, subject)
     except ServiceError as error:
         details = {} if accepted else {"claim:aud": ", ".join(audiences)}
@@ -119,6 +151,7 @@ def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity
         subject=subject,
         audience=accepted[0],
         conditions=_build_claim_conditions(issuer, claims, subject, accepted),
+        withheld_claims=_find_withheld_claims(claims, issuer),
     )
 
 
@@ -129,19 +162,57 @@ def _read_subject(claims: Mapping[str, Any], issuer: Issuer) -> str:
     return str(subject) if is_valid else ""
 
 
-def _check_type(header: Mapping[str, Any], issuer: Issuer) -> None:
+def _check_type(header: Mapping[str, Any], claims: Mapping[str, Any], issuer: Issuer) -> None:
     """Reject the other kinds of token that issuers sign with the same keys, such as logout tokens."""
     kind = header.get("typ")
     if isinstance(kind, str):
         kind = kind.lower().removeprefix("application/")
-    if kind == "at+jwt":
-        if not issuer.accepts_access_tokens:
-            raise _build_invalid_token_error(
-                "The token is an access token. Send an ID token, or ask an operator to register the provider with "
-                "--accept-access-tokens."
-            )
-    elif kind not in (None, "jwt"):
+    claimed_kind = str(claims.get("typ")).lower()
+    if kind not in (None, "jwt", "at+jwt"):
         raise _build_invalid_token_error("The token's typ header names an unsupported token type.")
+    if claimed_kind in _UNSUPPORTED_TYPE_CLAIMS:
+        raise _build_invalid_token_error("The token's typ claim names an unsupported token type.")
+    is_access_token = kind == "at+jwt" or claimed_kind in _ACCESS_TOKEN_TYPE_CLAIMS
+    if is_access_token and not issuer.accepts_access_tokens:
+        raise _build_invalid_token_error(
+            "The token is an access token. Send an ID token, or ask an operator to register the provider with "
+            "--accept-access-tokens."
+        )
+
+
+def _check_application(claims: Mapping[str, Any], issuer: Issuer, accepted: list[str]) -> list[str]:
+    """Reject a token that was issued for use at another application, and return the audiences that count.
+
+    Some providers list every application of a person in ``aud``. Any of them could then assume the person's roles.
+    """
+    application = claims.get("azp", claims.get("client_id"))
+    if application is None or issuer.accepts_access_tokens:
+        return accepted
+    if application in accepted:
+        return [application]
+    # Google's service accounts and Auth0's machine clients get tokens about themselves, and act for nobody else.
+    is_about_application = claims.get("sub") in (application, f"{application}@clients")
+    # A token for no other audience was requested for Keystead. But scp marks the delegated access tokens of Entra ID.
+    is_only_for_keystead = len(accepted) == len(_list_strings_in_claim(claims["aud"])) and "scp" not in claims
+    if not is_about_application and not is_only_for_keystead:
+        raise _build_invalid_token_error(
+            f"The token was issued to another application, {str(application)[:_MAX_SUBJECT_CHARACTERS]!r}. Send an ID "
+            "token of the client that is registered as the audience, or ask an operator to register the provider with "
+            "--accept-access-tokens."
+        )
+    return accepted
+
+
+def _find_withheld_claims(claims: Mapping[str, Any], issuer: Issuer) -> frozenset[str]:
+    """Return the case-folded names of the claims that the issuer provides only outside the token."""
+    # OpenID Connect Core 1.0, section 5.6.2. Entra ID does this for people in more than 200 groups.
+    distributed = claims.get("_claim_names")
+    names = list(distributed) if isinstance(distributed, dict) else []
+    # Okta may move the groups to its UserInfo endpoint, and does not say so in the token.
+    is_okta = _OKTA_URL_PATTERN.fullmatch(issuer.url) or str(claims.get("jti")).startswith(_OKTA_ID_TOKEN_PREFIX)
+    if claims.get("hasgroups") or (is_okta and "groups" not in claims):
+        names.append("groups")
+    return frozenset([fold_case(normalize_claim_path(name)) for name in names])
 
 
 def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> None:
@@ -155,8 +226,8 @@ def _check_claims(claims: Mapping[str, Any], issuer: Issuer, subject: str) -> No
         )
     # Condition keys ignore case, so an attribute "Groups" that users can edit would pass for the claim "groups".
     declared = {fold_case(path): path for path in map(normalize_claim_path, issuer.membership_claims)}
-    for path, _ in _flatten_claims(claims) if declared else ():
-        if (expected := declared.get(fold_case(path), path)) != path:
+    for path, folded_path, _ in _flatten_claims(claims) if declared else ():
+        if (expected := declared.get(folded_path, path)) != path:
             raise _build_rejected_claim_error(
                 f"The token's claim {path} differs only in letter case from {expected}, which an operator has "
                 "configured as proof of membership in the organization."
@@ -191,12 +262,18 @@ def _verify_signature(
     ]
     if not candidates:
         raise UnknownIssuerKey(url, "The identity provider has no key that matches the token's kid and alg.")
-    for issuer, key in candidates:
+    # Keys with the token's kid come before keys without an ID. The sort is stable, so supplied keys stay first.
+    candidates.sort(key=lambda candidate: (candidate[0].is_fetched, not candidate[1].id))
+    for issuer, key in candidates[:_MAX_KEYS_TRIED_PER_TOKEN]:
         try:
             verify_web_signature(key.algorithm, key.public, signed, signature)
         except SignatureError:
             continue
         return issuer
+    if len(candidates) > _MAX_KEYS_TRIED_PER_TOKEN:
+        raise UnknownIssuerKey(
+            url, f"More than {_MAX_KEYS_TRIED_PER_TOKEN} keys match the token's kid and alg. Give each key its own kid."
+        )
     raise UnknownIssuerKey(url, "The token's signature does not match any key of the identity provider.")
 
 
@@ -234,8 +311,11 @@ def _build_claim_conditions(
     others = _flatten_claims(
         {name: value for name, value in claims.items() if fold_case(name) not in _VERIFIED_CLAIM_KEYS}
     )
-    verified = [("sub", subject), *(("aud", audience) for audience in audiences)]
-    return group_by_condition_key(fold_case(f"{issuer.name}:"), [*verified, *others])
+    values = defaultdict(list, {"sub": [subject], "aud": list(audiences)})
+    for claim in others:
+        values[claim.folded_path].append(claim.value)
+    prefix = fold_case(f"{issuer.name}:")
+    return {prefix + path: found[0] if len(found) == 1 else tuple(found) for path, found in values.items()}
 
 
 def _list_strings_in_claim(value: object) -> tuple[str, ...]:
@@ -243,19 +323,29 @@ def _list_strings_in_claim(value: object) -> tuple[str, ...]:
     return tuple([item for item in items if isinstance(item, str)])
 
 
-def _flatten_claims(claims: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the path and text of each string, number and boolean, at any depth. Arrays add nothing to a path."""
-    pending: deque[tuple[str, object]] = deque(claims.items())  # no recursion: the provider chooses the depth
+def _flatten_claims(claims: Mapping[str, Any]) -> Iterator[_Claim]:
+    """Yield each object, string, number and boolean, at any depth. Arrays add nothing to a path."""
+    pending = deque(_list_members("", "", claims))  # no recursion: the provider chooses the depth
     while pending:
-        path, value = pending.popleft()
+        path, folded_path, value = pending.popleft()
         if len(path) > _MAX_CLAIM_PATH_CHARACTERS:
             continue
         if isinstance(value, dict):
-            pending += [(f"{path}.{name}", member) for name, member in value.items()]
+            pending += _list_members(f"{path}.", f"{folded_path}.", value)
+            yield _Claim(path, folded_path, _OBJECT_CLAIM_VALUE)
         elif isinstance(value, list):
-            pending += [(path, item) for item in value]
+            pending += [(path, folded_path, item) for item in value]
         elif value is not None:
-            yield normalize_claim_path(path), str(value).lower() if isinstance(value, bool) else str(value)
+            yield _Claim(path, folded_path, str(value).lower() if isinstance(value, bool) else str(value))
+
+
+def _list_members(prefix: str, folded_prefix: str, members: Mapping[str, object]) -> list[tuple[str, str, object]]:
+    # Each name is folded only once. Folding whole paths would cost a long name again for each of its values.
+    names = map(normalize_claim_path, members)
+    return [
+        (prefix + name, folded_prefix + fold_case(name), value)
+        for name, value in zip(names, members.values(), strict=True)
+    ]
 
 
 def _build_invalid_token_error(message: str) -> ServiceError:

@@ -11,7 +11,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.identities.issuers import Issuer, Issuers, get_tenant_claims, normalize_claim_path
+from keystead.core.identities.issuers import DEFAULT_SUBJECT_CLAIM, Issuer, Issuers, normalize_claim_path
+from keystead.core.identities.shared_issuers import find_shared_issuer, get_tenant_claims
+from keystead.core.objects.conditions import list_policy_condition_keys
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, parse_policy
@@ -30,6 +32,7 @@ _KNOWN_SUBJECT_CLAIM_FORMATS: Final = (
     ("http://", r"(?:[^/]+/)+job/[^/]+/", "http://HOST/job/NAME/*"),
     ("{", r"[0-9A-Fa-f]{8}(?:-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}\}|[^:/]*[:/][^:/]+[:/]", "{REPOSITORY-UUID}:*"),
     ("project_path:", r"[^:/]+[:/]", "project_path:GROUP/*"),
+    ("pulumi:", r"[^:]+:[^:]+:[^:]+:", "pulumi:deploy:org:ORGANIZATION:*"),
     ("", r"[^:/]+[:/][^:/]+[:/]", "repo:ORGANIZATION/*"),
 )
 """Known formats of the subject claim. Each row has the subject's prefix, a pattern for the literal text that must
@@ -74,8 +77,7 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
                 yield f"{name} has no effect, because it {problem}"
 
 
-@lru_cache(_MAX_CACHED_POLICIES)
-def compile_web_trust_policy(stored: str, provider: str, membership_claims: tuple[str, ...]) -> CompiledPolicy:
+def compile_web_trust_policy(stored: str, issuer: Issuer, withheld_keys: frozenset[str]) -> CompiledPolicy:
     """Compile the statements of a stored trust policy that apply to tokens from one identity provider.
 
     All Deny statements apply. An Allow statement must name the provider, because the principal ``*`` covers only
@@ -84,16 +86,38 @@ def compile_web_trust_policy(stored: str, provider: str, membership_claims: tupl
 
     Allow statements are also validated again, and skipped if they are now too broad. That can happen when an operator
     removes one of the provider's ``membership_claims``.
+
+    ``withheld_keys`` are the condition keys of claims that the provider has left out of the token.
     """
+    return _compile_for_issuer(stored, replace(issuer, keys=(), audiences=()), withheld_keys)
+
+
+@lru_cache(_MAX_CACHED_POLICIES)
+def _compile_for_issuer(stored: str, issuer: Issuer, withheld_keys: frozenset[str]) -> CompiledPolicy:
     document = parse_policy(stored, PolicyKind.TRUST)
-    issuer = Issuer(name=provider, url="", audiences=(), keys=(), membership_claims=membership_claims)
-    statements = [
-        statement
-        for statement in document.statements
-        if statement.effect is Effect.DENY
-        or (provider in list_providers(statement) and not _explain_overbroad_statement(statement, (issuer,)))
-    ]
+    statements = []
+    for statement in document.statements:
+        # A withheld claim could have any value. So a condition on it holds in a Deny, and fails in an Allow.
+        decidable = _remove_conditions_on_keys(document, statement, withheld_keys)
+        if statement.effect is Effect.DENY:
+            statements.append(decidable)
+        elif decidable == statement and _is_allow_for_issuer(statement, issuer):
+            statements.append(statement)
     return compile_policy(replace(document, statements=tuple(statements)))
+
+
+def _is_allow_for_issuer(statement: Statement, issuer: Issuer) -> bool:
+    return issuer.name in list_providers(statement) and not _explain_overbroad_statement(statement, (issuer,))
+
+
+def _remove_conditions_on_keys(document: PolicyDocument, statement: Statement, keys: frozenset[str]) -> Statement:
+    """Return the statement without the conditions that read one of these keys, directly or through a variable."""
+    remaining = []
+    for condition in statement.conditions:
+        alone = replace(document, statements=(replace(statement, conditions=(condition,)),))
+        if keys.isdisjoint(list_policy_condition_keys(alone)):
+            remaining.append(condition)
+    return replace(statement, conditions=tuple(remaining))
 
 
 def _iter_labeled_statements(document: PolicyDocument) -> Iterator[tuple[str, Statement]]:
@@ -127,16 +151,13 @@ def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
             f"allows tokens from {provider} for any audience. Use StringEquals on {provider}:aud, without wildcards, "
             "policy variables, IfExists and ForAllValues"
         )
-    issuer = _find_issuer(issuers, provider)
-    for claim in issuer.membership_claims if issuer else ():
-        # Some providers send an empty value for subjects that belong to no organization.
-        if any(
-            all(values) and all(map(_is_literal_value, values))
-            for values in _list_condition_values_for_claim(statement, provider, claim)
-        ):
-            return ""
+    unregistered = Issuer(name=provider, url=f"https://{provider}", audiences=(), keys=())
+    issuer = _find_issuer(issuers, provider) or unregistered
+    if _has_exact_condition(statement, provider, _list_membership_claims(issuer)):
+        return ""
     subject_problems = [
-        _describe_overbroad_subject(values) for values in _list_condition_values_for_claim(statement, provider, "sub")
+        _describe_overbroad_subject(values) or _describe_subject_without_owner(values, statement, issuer)
+        for values in _list_condition_values_for_claim(statement, provider, "sub")
     ]
     if "" in subject_problems:
         return ""
@@ -145,7 +166,23 @@ def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
         f"allows tokens from {provider} for any subject. Use StringEquals or StringLike on {provider}:sub, without "
         "IfExists and ForAllValues",
     )
-    return f"{problem}. {_build_membership_claim_hint(provider, issuer)}"
+    return f"{problem}. {_build_membership_claim_hint(issuer)}"
+
+
+def _list_membership_claims(issuer: Issuer) -> list[str]:
+    """Return the declared membership claims, except those that strangers can set at a shared issuer."""
+    tenant_claims = get_tenant_claims(issuer.url)
+    return [claim for claim in issuer.membership_claims if not tenant_claims or claim in tenant_claims]
+
+
+def _has_exact_condition(statement: Statement, provider: str, claims: Iterable[str]) -> bool:
+    """Whether a statement requires exact values of one of these claims."""
+    # Some providers send an empty value for subjects that belong to no organization.
+    return any(
+        all(values) and all(map(_is_literal_value, values))
+        for claim in claims
+        for values in _list_condition_values_for_claim(statement, provider, claim)
+    )
 
 
 def _list_condition_values_for_claim(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
@@ -182,11 +219,32 @@ def _describe_overbroad_subject(patterns: Iterable[str]) -> str:
     return ""
 
 
-def _build_membership_claim_hint(provider: str, issuer: Issuer | None) -> str:
-    if issuer is not None and issuer.membership_claims:
-        keys = " or ".join([f"{provider}:{claim}" for claim in issuer.membership_claims])
+def _describe_subject_without_owner(patterns: Iterable[str], statement: Statement, issuer: Issuer) -> str:
+    """Describe the first subject that a stranger could get from a shared issuer; empty if there is none."""
+    shared = find_shared_issuer(issuer.url)
+    if shared is None or shared.owned_subject is None:
+        return ""
+    owner_claims = (*shared.tenant_claims, *shared.owner_claims)
+    if issuer.subject in owner_claims or _has_exact_condition(statement, issuer.name, owner_claims):
+        return ""
+    for pattern in patterns:
+        literal = _EXACT_VALUE_PATTERN.findall(pattern)[0]
+        if literal == pattern:
+            literal += ":"  # the end of a whole subject also ends the owner's name
+        if issuer.subject != DEFAULT_SUBJECT_CLAIM or shared.owned_subject.match(literal) is None:
+            return (
+                f"allows the subject {pattern[:_MAX_SUBJECT_CHARACTERS_IN_ERROR]}, which other organizations can also "
+                f"get from {issuer.url}. Add StringEquals on {issuer.name}:{shared.tenant_claims[0]}, or name the "
+                f"owner in the token's sub claim, as in {shared.example}"
+            )
+    return ""
+
+
+def _build_membership_claim_hint(issuer: Issuer) -> str:
+    if claims := _list_membership_claims(issuer):
+        keys = " or ".join([f"{issuer.name}:{claim}" for claim in claims])
         return f"Alternatively, require an exact value of {keys} with StringEquals"
-    example = (*get_tenant_claims(issuer.url if issuer else f"https://{provider}"), "groups")[0]
+    example = (*get_tenant_claims(issuer.url), "groups")[0]
     return (
         f"To rely on a claim such as {example} instead, an operator must declare it with keystead principal issuer "
         "put --membership-claim"

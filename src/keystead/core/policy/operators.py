@@ -202,6 +202,17 @@ def _leave_case_unchanged(text: str) -> str:
     return text
 
 
+def _compile_equals_ignoring_case(values: Sequence[Template]) -> ValueTest:
+    is_equal = _build_equality_comparison(fold_case)(values)
+
+    def test(value: str, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
+        if not value.isascii():  # such text may have to be folded one character at a time
+            budget.spend(len(value))
+        return is_equal(value, context, budget)
+
+    return test
+
+
 def _build_ordering_operators(
     prefix: str, parse: Callable[[str], T | None], expected: str
 ) -> dict[str, ConditionOperator]:
@@ -217,13 +228,12 @@ def _build_ordering_operators(
 
 
 _CASE_SENSITIVE_EQUALS: Final = _build_equality_comparison(_leave_case_unchanged)
-_CASE_INSENSITIVE_EQUALS: Final = _build_equality_comparison(fold_case)
 
 OPERATORS: Final[Mapping[str, ConditionOperator]] = {
     "StringEquals": ConditionOperator(_CASE_SENSITIVE_EQUALS, variables=True),
     "StringNotEquals": ConditionOperator(_CASE_SENSITIVE_EQUALS, variables=True, negated=True),
-    "StringEqualsIgnoreCase": ConditionOperator(_CASE_INSENSITIVE_EQUALS, variables=True),
-    "StringNotEqualsIgnoreCase": ConditionOperator(_CASE_INSENSITIVE_EQUALS, variables=True, negated=True),
+    "StringEqualsIgnoreCase": ConditionOperator(_compile_equals_ignoring_case, variables=True),
+    "StringNotEqualsIgnoreCase": ConditionOperator(_compile_equals_ignoring_case, variables=True, negated=True),
     "StringLike": ConditionOperator(_compile_string_like, variables=True, wildcards=True),
     "StringNotLike": ConditionOperator(_compile_string_like, variables=True, wildcards=True, negated=True),
     **_build_ordering_operators("Numeric", parse_number, "a number"),

@@ -140,7 +140,9 @@ class EventReader:
                 verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now).page
             )
         modules = self._find_modules(query.account).items()
-        counts = await asyncio.gather(*[self._count_events(module, follower, query) for module, follower in modules])
+        counts = await asyncio.gather(
+            *[self._count_events(module, follower, query, len(modules)) for module, follower in modules]
+        )
         return AUDIT_EVENT_COUNTS_CODEC.encode(tuple(counts))
 
     def _find_modules(self, account: str) -> dict[ModuleId, TrailFollower | None]:
@@ -154,10 +156,10 @@ class EventReader:
         return {module: followers.get(module) for module in modules}
 
     async def _count_events(
-        self, module: ModuleId, follower: TrailFollower | None, query: CountQuery
+        self, module: ModuleId, follower: TrailFollower | None, query: CountQuery, modules: int
     ) -> AuditTrailCounts:
         statement = await self._update_index_for_account(follower, module, query.account)
-        totals = self._index.count_events(module, query)
+        totals = self._index.count_events(module, query, modules)
         since, until = self._get_time_range(module, follower, query.account)
         if statement and not SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses:
             since = 0  # the account never used this module, so none of its events can have been removed

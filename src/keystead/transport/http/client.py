@@ -46,6 +46,8 @@ class HttpClient(msgspec.Struct, frozen=True):
         parts = urlsplit(url)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         proxy = _find_proxy(parts) if self.uses_proxy else None
+        if proxy is not None:
+            _check_proxy_scheme(proxy, parts.scheme)
         if proxy is None:
             connection = self.create_connection(parts.scheme, parts.netloc)
         elif parts.scheme == "https":
@@ -97,6 +99,18 @@ def _find_proxy(url: SplitResult) -> _Proxy | None:
     credentials, _, address = authority.rpartition("@")
     headers = {"Proxy-Authorization": f"Basic {b64encode(unquote(credentials).encode()).decode()}"}
     return _Proxy(scheme.lower(), address.partition("/")[0], headers if ":" in credentials else {})
+
+
+def _check_proxy_scheme(proxy: _Proxy, url_scheme: str) -> None:
+    """Raise ConnectionError unless this client can speak to the proxy in the way that the setting asks for.
+
+    The standard library always sends CONNECT as plain HTTP, which would expose the password of any other kind of proxy.
+    """
+    if proxy.scheme not in {"", "http"} and (url_scheme, proxy.scheme) != ("http", "https"):
+        raise ConnectionError(
+            f"{url_scheme.upper()}_PROXY begins with {proxy.scheme}://, which is not supported, so nothing was sent to "
+            "the proxy. Use an http:// proxy, which gets its password unencrypted, or exempt the host with NO_PROXY"
+        )
 
 
 class _BoundedResponse(HTTPResponse):

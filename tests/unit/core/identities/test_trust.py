@@ -108,7 +108,8 @@ def test_not_principal_is_rejected():
     ],
 )
 def test_a_subject_may_have_wildcards_after_its_organization(subject):
-    assert prepare_trust_policy(make_trust_policy(**make_web_identity_statement(subject)), NAMES)
+    policy = make_trust_policy(**make_web_identity_statement(subject))
+    assert prepare_trust_policy(policy.replace(GITHUB, "login.example.com"), NAMES)
 
 
 @pytest.mark.parametrize(

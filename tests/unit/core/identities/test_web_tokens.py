@@ -40,7 +40,7 @@ def test_a_token_identifies_the_caller():
     assert (shown.issuer.name, shown.subject, shown.audience) == ("shop.example", SUBJECT, "keystead")
     found = {name.partition(":")[2]: value for name, value in shown.conditions.items()}
     expected = {"sub": SUBJECT, "aud": "keystead", "ref": "main", "admin": "true", "run": "7", "groups": ("a", "b")}
-    expected["kubernetes.io.namespace"] = "shop"
+    expected |= {"kubernetes.io": "{}", "kubernetes.io.namespace": "shop"}
     assert found == expected | {"iss": CLUSTER, "iat": str(NOW), "nbf": str(NOW), "exp": str(NOW + 600)}
 
 

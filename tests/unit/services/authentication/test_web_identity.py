@@ -271,7 +271,8 @@ def build_form(shown: str) -> dict[str, str]:
 
 
 def test_a_role_for_a_group_works_while_the_operator_declares_the_claim(world: World) -> None:
-    world.set_issuers((replace(world.issuer, membership_claims=("groups",)),))
+    private = replace(world.issuer, url="https://login.example.com")
+    world.set_issuers((replace(private, membership_claims=("groups",)),))
     conditions = {
         "StringEquals": {f"{GITHUB}:aud": "keystead"},
         "ForAnyValue:StringEquals": {f"{GITHUB}:groups": "ops"},
@@ -279,12 +280,12 @@ def test_a_role_for_a_group_works_while_the_operator_declares_the_claim(world: W
     world.iam.delete_role(RoleName="deploy")
     world.iam.create_role(RoleName="deploy", AssumeRolePolicyDocument=make_trust_policy(Condition=conditions))
     world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=make_trust_policy(Condition=conditions))
-    member = make_github_token(sub="5f0c", groups=["sales", "ops"])
+    member = make_github_token(iss=private.url, sub="5f0c", groups=["sales", "ops"])
     world.assume_role(member)
     for groups in (["sales"], [], None):
-        assert world.expect_error(make_github_token(groups=groups))[0] == "AccessDenied"
+        assert world.expect_error(make_github_token(iss=private.url, groups=groups))[0] == "AccessDenied"
     assert world.list_rejections()[0][2]["claim:groups"] == "sales"
-    world.set_issuers((world.issuer,))
+    world.set_issuers((private,))
     assert world.expect_error(member)[0] == "AccessDenied"
 
 

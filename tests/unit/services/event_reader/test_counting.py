@@ -265,13 +265,13 @@ def test_a_trail_that_is_indexed_again_is_counted_once(host: EventLookupHost) ->
 
 def test_a_query_that_reads_too_much_says_what_it_omits(host: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
     use_keys_for_two_hours(host)
-    monkeypatch.setattr(event_counters, "MAX_COUNTERS_PER_QUERY", 10)
+    monkeypatch.setattr(event_counters, "MAX_COUNTERS_PER_QUERY", 10 * len(host.hosts))
     response = count(host)
     assert (list_periods(response), "CompleteSince" in response) == ([(3, 0), (2, 1)], False)
     assert (response["KeysCompleteSince"], sum(get_ranking(response, "Keys").values())) == (host.start + 900, 4)
-    monkeypatch.setattr(event_counters, "MAX_COUNTERS_PER_QUERY", 3)
+    monkeypatch.setattr(event_counters, "MAX_COUNTERS_PER_QUERY", 5 * len(host.hosts))
     response = count(host)
-    assert (list_periods(response), response["CompleteSince"]) == ([(1, 0), (2, 1)], host.start + 3600)
+    assert (list_periods(response), response["CompleteSince"]) == ([(1, 0), (2, 1)], host.start + 900)
 
 
 def downgrade_index(host: EventLookupHost) -> None:

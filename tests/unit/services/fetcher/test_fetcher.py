@@ -183,6 +183,19 @@ def test_requests_go_through_the_proxy_unless_the_host_is_exempt(
             assert tunnels == [f"localhost:{provider.port}"] * 2
 
 
+@pytest.mark.parametrize("scheme", ["https", "socks5"])
+def test_a_proxy_that_expects_another_protocol_is_never_contacted(
+    provider: IdentityProvider, issuers: IssuerClient, monkeypatch: pytest.MonkeyPatch, scheme: str
+) -> None:
+    with run_https_proxy(provider.port) as (url, tunnels):
+        monkeypatch.setenv("https_proxy", f"{scheme}://ann:hunter2@{url.rpartition('/')[2].rpartition('@')[2]}")
+        monkeypatch.setenv("no_proxy", "")
+        with pytest.raises(PeerUnavailable, match=f"HTTPS_PROXY begins with {scheme}://") as error:
+            issuers.fetch_key_set(provider.url)
+        assert tunnels == []
+    assert "hunter2" not in str(error.value)
+
+
 def test_a_failure_names_the_proxy_but_not_its_password(
     provider: IdentityProvider, issuers: IssuerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,7 +58,9 @@ def _authorize_web_identity(
     Otherwise, raises RejectedToken with the error code AccessDenied. The message is the same as for a missing role, and
     reveals nothing about the trust policy.
     """
-    claims = web_identity.get_claims_for_condition_keys(list_condition_keys(role.trust))
+    keys = list_condition_keys(role.trust)
+    claims = web_identity.get_claims_for_condition_keys(keys)
+    withheld_keys = web_identity.select_withheld_keys(keys)
     condition_values: dict[str, ConditionValue] = {
         **context.condition_values,
         **claims,
@@ -72,7 +74,7 @@ def _authorize_web_identity(
             _WEB_IDENTITY_ACTION,
             role.arn,
             condition_values,
-            compile_web_trust_policy(role.trust, web_identity.issuer.name, web_identity.issuer.membership_claims),
+            compile_web_trust_policy(role.trust, web_identity.issuer, withheld_keys),
             build_federated_principal(web_identity.issuer.format_arn(role.account)),
         )
     except ServiceError as error:
@@ -83,6 +85,8 @@ def _authorize_web_identity(
             for key, value in islice(claims.items(), _MAX_RECORDED_CLAIMS)
         }
         reason = "The role's trust policy does not allow the token."
+        if withheld_keys:
+            reason += f" The provider left {min(withheld_keys)} out of the token. Make it send this claim."
         raise _build_access_denied_error(web_identity, {"reason": reason, **details}) from None
 
 
