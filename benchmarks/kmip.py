@@ -32,8 +32,11 @@ from tests.cluster.control_plane import run_background_process
 _SMALL_OBJECT_COUNT: Final = 100
 _CONNECTION_COUNTS: Final = (1, 16)
 _SETUP_CONNECTION_COUNT: Final = 16
-_SETUP_QUOTA: Final = ("--request-quota", "KmipChanges=inf")
-"""At the default quota, creating 100,000 objects would take 17 minutes."""
+_SETUP_QUOTA: Final = ("--request-quota", "KmipChanges=inf", "--most-keys", "100000000")
+"""By default, creating 100,000 objects would take 17 minutes, and one client could not have that many."""
+_LISTED_OBJECT_COUNTS: Final = (2_000, 20_000)
+_PAGE_SIZE: Final = 16
+"""As in Percona's MySQL, which lists all keys at each start."""
 _SUCCESS: Final = ttlv.encode(ttlv.build_enumeration_item(Tag.RESULT_STATUS, 0))
 
 
@@ -46,7 +49,40 @@ class _Exchange(NamedTuple):
 
 
 def measure(options: Options) -> list[Figure]:
-    """Return pairs of Locate and Get per second, and their ratio to PyKMIP's rate with 100 objects."""
+    """Return pairs of Locate and Get per second, with their ratio to PyKMIP's rate, and the times of listings."""
+    return [*_measure_pairs(options), *_measure_listings(options)]
+
+
+def _measure_listings(options: Options) -> list[Figure]:
+    figures = []
+    with (
+        TemporaryDirectory(prefix="keystead-") as folder,
+        run_temporary_keystead(*KMIP_OPTIONS, *_SETUP_QUOTA) as service,
+    ):
+        for count in sorted({min(count, options.keys) for count in _LISTED_OBJECT_COUNTS}):
+            files = add_client(service, f"mysql-{count}", Path(folder) / str(count))
+            _create_objects(files, count)
+            seconds = median(_time_listing(files, count) for _ in range(options.rounds))
+            figures.append(
+                Figure(name=f"Locate of {count:,} objects in pages of {_PAGE_SIZE}", value=seconds, unit="s")
+            )
+    return figures
+
+
+def _time_listing(files: KmipClientFiles, count: int) -> float:
+    limit = ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, _PAGE_SIZE)
+    keys = kmip.make_attribute("Object Type", ObjectType.SYMMETRIC_KEY)
+    found: set[str] = set()
+    start = time.monotonic()
+    with KmipClient(files, V1_0) as client:
+        while page := client.locate(limit, ttlv.build_integer_item(Tag.OFFSET_ITEMS, len(found)), keys):
+            found.update(page)
+    if len(found) != count:
+        raise RuntimeError(f"Locate returned {len(found)} of {count} objects")
+    return time.monotonic() - start
+
+
+def _measure_pairs(options: Options) -> list[Figure]:
     with TemporaryDirectory(prefix="keystead-") as folder, ExitStack() as stack:
         few, many = (
             add_client(

@@ -209,6 +209,13 @@ groups:
           summary: A certificate of the KMIP client {{ $labels.client }} expires within 30 days, or has expired.
           next_step: Run keystead kmip renew, install the new certificate on the client, and revoke the old one.
 
+      - alert: KeysteadKmipClientLacksPermissions
+        expr: keystead_kmip_client_permitted == 0
+        labels: {severity: warning}
+        annotations:
+          summary: The policies of the KMIP client {{ $labels.client }} do not let it get its keys.
+          next_step: If its policy was deleted, run keystead kmip restore-policy.
+
       - alert: KeysteadRepositoryFails
         expr: increase(keystead_database_failures_total[5m]) > 0
         for: 5m

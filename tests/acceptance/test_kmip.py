@@ -4,9 +4,11 @@ The replays follow the clients' public source code, their documentation, and oth
 """
 
 import json
+import re
 import subprocess
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -38,6 +40,7 @@ from tests.kmip_messages import make_attribute, make_batch_item, make_unique_ide
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 
 SYMMETRIC_KEYS = make_attribute("Object Type", ObjectType.SYMMETRIC_KEY)
+KEY_ID_PATTERN = re.compile(rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 LIBKMIP_HEADER = [ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 8_192)]
 
 
@@ -168,22 +171,29 @@ def test_replay_of_percona_mysql_which_pages_in_version_1_0(client):
     client.apply(Operation.DESTROY, keys[17], version=V1_0)
 
 
-def test_replay_of_pg_tde_which_never_activates_and_needs_unique_names(files, client):
-    with KmipClient(files):
-        pass
-    name = make_attribute("Name", "principal key")
-    key = client.store(kmip.make_register_item(kmip.AES_256, bytes(32), name))
-    assert client.call_for_result_reason(kmip.make_register_item(kmip.AES_256, bytes(32), name)) == Reason.INVALID_FIELD
-    client.version = V1_0
-    assert client.locate(SYMMETRIC_KEYS, name) == [key]
-    assert client.get(key) == bytes(32)
+def test_recorded_requests_of_pg_tde_and_percona_mysql(kmip_service, tmp_path):
+    """A recorded ID stands for the object that was stored last."""
+    lines = Path(__file__).with_name("libkmip_requests.txt").read_text().splitlines()
+    recorded_ids, payloads, newest = {}, [], b""
+    with KmipClient(add_client(kmip_service, "libkmip", tmp_path)) as client:
+        for request in [bytes.fromhex(line) for line in lines if not line.startswith("#")]:
+            recorded = KEY_ID_PATTERN.search(request)
+            sent = request.replace(recorded[0], recorded_ids.setdefault(recorded[0], newest)) if recorded else request
+            _, (result,) = kmip.decode_response(client.exchange(sent))
+            assert result.reason is None, result.message
+            payloads.append(result.payload)
+            if ttlv.decode(request).require(Tag.BATCH_ITEM).require(Tag.OPERATION).value == Operation.REGISTER:
+                newest = kmip.read_identifiers(result.payload)[0].encode()
+    registered, located, fetched = payloads[:3]
+    assert (located.fields, kmip.read_material(fetched)) == (registered.fields, b"0123456789abcdef")
 
 
 def test_replay_of_rook_with_its_opaque_key(client):
     assert client.call(make_batch_item(Operation.DISCOVER_VERSIONS, V1_4.to_item())).fields == (V1_4.to_item(),)
     block = KeyBlock(ObjectType.SYMMETRIC_KEY, KeyFormat.OPAQUE, Algorithm.AES, 256)
     key = client.store(kmip.make_register_item(block, b"p" * 44, make_attribute("Cryptographic Usage Mask", 0x40)))
-    assert client.apply(Operation.GET, key).fields[-1] == block.to_item(b"p" * 44)
+    (result,) = client.send(make_batch_item(Operation.GET, make_unique_identifier(key), item_id=bytes(range(16))))
+    assert (result.item_id, result.payload.fields[-1]) == (bytes(range(16)), block.to_item(b"p" * 44))
     client.apply(Operation.DESTROY, key)
 
 

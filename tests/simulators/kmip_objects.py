@@ -5,12 +5,21 @@ from msgspec import structs
 from keystead.core.protocols.aws_json.kmip import KmipObject
 from keystead.errors import ServiceError
 from keystead.services.kmip.application import KmipApplication
+from keystead.services.kmip.object_limit import ObjectLimit
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.services.kmip.operations import KmipOperations
+from keystead.services.kmip.refusal_log import RefusalLog
 from tests.simulators.simulated_host import SeededRandomness
 
-CALLER = KmipCaller(bytes(32), "127.0.0.1")
+CALLER = KmipCaller(bytes(32), "127.0.0.1", "nas")
 START_SECONDS = 1_800_000_000
+
+
+def make_unreachable_limit(clock):
+    async def count_objects(_client):
+        return 0
+
+    return ObjectLimit(2**32, count_objects, clock)
 
 
 class MemoryObjectStore:
@@ -19,10 +28,15 @@ class MemoryObjectStore:
     def __init__(self):
         self.objects = {}
         self.names = {}
+        self.clients = {}
+        self.listed = 0
         self._count = 0
 
     async def authenticate(self, caller):
         return "client"
+
+    async def identify(self, caller):
+        return self.clients.get(caller.fingerprint, caller.fingerprint.hex())
 
     async def create(self, caller, objects):
         created = []
@@ -47,9 +61,11 @@ class MemoryObjectStore:
     async def find(self, caller, name):
         return self.objects.get(self.names.get(name))
 
-    async def list_objects(self, caller):
+    async def list_objects(self, caller, after):
         for stored in list(self.objects.values()):
-            yield stored
+            if not after or int(stored.key_id) > int(after):
+                self.listed += 1
+                yield stored
 
     async def update(self, caller, key_id, revision, attributes, names):
         self._set_names(key_id, names)
@@ -74,7 +90,12 @@ class MemoryKmipService:
         self.store = MemoryObjectStore()
         self.failures = []
         self.operations = KmipOperations(self.store, self, SeededRandomness(1, "kmip"))
-        self.application = KmipApplication(self.operations, self, lambda *failure: self.failures.append(failure))
+        self.refusals = []
+        log = RefusalLog(lambda **fields: self.refusals.append(fields), self)
+        self.application = KmipApplication(self.operations, self, lambda *failure: self.failures.append(failure), log)
+
+    def monotonic(self):
+        return self.seconds
 
     def now(self):
         return self.seconds * 1000

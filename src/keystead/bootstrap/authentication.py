@@ -305,6 +305,10 @@ class _AuthenticationProcess:
                 metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(expires / 1000, arn)
                 for arn, expires in self._credentials.get_certificate_expiry_by_user().items()
             ),
+            *(
+                metrics.KMIP_CLIENT_PERMITTED_METRIC.sample(is_permitted, arn)
+                for arn, is_permitted in self._credentials.check_kmip_permissions(self._clock.now()).items()
+            ),
             *list_metrics_for_issuer_keys(self._key_refresher, self._credentials),
         )
         return MonitoringReport(problem, samples)

@@ -1,6 +1,7 @@
 """Entry point of the KMIP service."""
 
 import asyncio
+import ssl
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -13,19 +14,23 @@ from keystead.core import metrics
 from keystead.core.ports import Network
 from keystead.core.protocols.authentication import KmipRequestBatch
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import PeerUnavailable
+from keystead.errors import OperatorError, PeerUnavailable
 from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import ReloadableCertificate, load_tls_context, open_listener
 from keystead.key_requests.admission import AdmissionController
+from keystead.persistence import kmip_index
 from keystead.persistence.domain_directory import poll_for_new_domain_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
+from keystead.services.kmip import rsa_certificate
 from keystead.services.kmip.application import KmipApplication
 from keystead.services.kmip.client_trust import TrustedClientCertificates
+from keystead.services.kmip.object_limit import ObjectLimit
 from keystead.services.kmip.object_store import KmipObjectStore
 from keystead.services.kmip.operations import KmipOperations
-from keystead.services.kmip.server import KmipServer
+from keystead.services.kmip.refusal_log import RefusalLog
+from keystead.services.kmip.server import ConnectionLimits, KmipServer
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.client_certificates_client import fetch_client_certificates
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -51,16 +56,27 @@ def serve(config: Path) -> int:
     )
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
     executor = region.build_request_executor(AdmissionController(clock, rates), randomness)
+    limit = ObjectLimit(
+        configuration.max_objects_per_client or max(1, configuration.most_keys // 2),
+        lambda client: kmip_index.count_objects(region.database, client),
+        clock,
+    )
+    store = KmipObjectStore(authentication, executor, region.region, rates, clock, limit)
     application = KmipApplication(
-        KmipOperations(KmipObjectStore(authentication, executor, region.region, rates, clock), clock, randomness),
+        KmipOperations(store, clock, randomness),
         clock,
         lambda operation, kind: log.log_throttled("error", "kmip_operation_failed", operation=operation, kind=kind),
+        RefusalLog(lambda **fields: log.warning("kmip_request_refused", **fields), clock),
     )
     trust = TrustedClientCertificates(
-        partial(_fetch_certificates, network, addresses, identity),
-        partial(load_tls_context, configuration.tls_cert, configuration.tls_key),
+        partial(_fetch_certificates, network, addresses, identity), partial(_load_server_context, configuration, log)
     )
-    server = KmipServer(application, trust, log.create_throttled_logger("kmip_connection_refused", "warning"))
+    server = KmipServer(
+        application,
+        trust,
+        RefusalLog(lambda **fields: log.warning("kmip_connection_refused", **fields), clock),
+        ConnectionLimits(max_connections_per_client=configuration.max_connections_per_client),
+    )
 
     def apply_configuration(reloaded: schema.KmipConfiguration) -> None:
         service_config.create_module_address_updater({region.region: region.pool})(reloaded)
@@ -99,6 +115,9 @@ def serve(config: Path) -> int:
             service_config.watch_certificate(
                 certificate, apply_certificate, log.create_throttled_logger("certificate_not_followed")
             ),
+            rsa_certificate.watch_rsa_certificate(
+                rsa_certificate.locate_rsa_certificate(configuration.operator_key), apply_certificate
+            ),
         ]
         monitoring = serve_monitoring(
             build_monitoring_report,
@@ -113,6 +132,18 @@ def serve(config: Path) -> int:
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         run_event_loop(main())
     return 0
+
+
+def _load_server_context(configuration: schema.KmipConfiguration, log: ServiceLog) -> ssl.SSLContext:
+    context = load_tls_context(configuration.tls_cert, configuration.tls_key)
+    try:
+        rsa_certificate.load_rsa_certificate(
+            context, rsa_certificate.locate_rsa_certificate(configuration.operator_key)
+        )
+    except OperatorError as error:  # the other clients must go on working
+        log.log_throttled("error", "certificate_not_followed", reason=str(error))
+        return load_tls_context(configuration.tls_cert, configuration.tls_key)
+    return context
 
 
 async def _fetch_certificates(

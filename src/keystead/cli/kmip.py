@@ -14,7 +14,7 @@ _AES_KEY_BITS: Final = (128, 192, 256)
 ClientArgument = Annotated[str, typer.Argument(help="Name of the client, which is a user: NAME, or the user's ARN.")]
 DirectoryOption = Annotated[
     Path | None,
-    typer.Option("--output", "-o", metavar="DIRECTORY", help="Write client.pem, client.key and ca.pem here."),
+    typer.Option("--output", "-o", metavar="DIRECTORY", help="Write the files for the client here."),
 ]
 CertificateOption = Annotated[
     Path | None,
@@ -29,6 +29,8 @@ DaysOption = Annotated[
     ),
 ]
 
+RsaOption = Annotated[bool, typer.Option("--rsa", help="Create an RSA key, for a client that cannot use ECDSA.")]
+
 app = typer.Typer(name="kmip", help="Manage KMIP clients, their certificates and named keys.", no_args_is_help=True)
 
 
@@ -39,13 +41,14 @@ def add_client(
     output: DirectoryOption = None,
     certificate: CertificateOption = None,
     days: DaysOption = None,
+    uses_rsa: RsaOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Create a user with a client certificate, and print the settings that the client needs."""
     from keystead.admin.kmip.clients import CertificateOptions, register_certificate
 
-    options = CertificateOptions(output, certificate, days)
+    options = CertificateOptions(output, certificate, days, uses_rsa)
     raise typer.Exit(register_certificate(data, name, options, is_renewal=False, as_json=as_json))
 
 
@@ -56,13 +59,14 @@ def renew(
     output: DirectoryOption = None,
     certificate: CertificateOption = None,
     days: DaysOption = None,
+    uses_rsa: RsaOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Give a client another certificate. Its other certificates stay valid until they expire or are revoked."""
     from keystead.admin.kmip.clients import CertificateOptions, register_certificate
 
-    options = CertificateOptions(output, certificate, days)
+    options = CertificateOptions(output, certificate, days, uses_rsa)
     raise typer.Exit(register_certificate(data, name, options, is_renewal=True, as_json=as_json))
 
 
@@ -89,6 +93,24 @@ def list_clients(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOpti
     from keystead.admin.kmip import clients
 
     raise typer.Exit(clients.list_clients(data, as_json=as_json))
+
+
+@app.command("restore-policy")
+def restore_policy(
+    name: ClientArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+) -> None:
+    """Give a client the policy that add-client gave it, in place of its inline policy kmip."""
+    from keystead.admin.kmip import clients
+
+    raise typer.Exit(clients.restore_policy(data, name, as_json=as_json))
+
+
+@app.command("add-rsa-certificate")
+def add_rsa_certificate(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+    """Give the KMIP service a second certificate, for clients that cannot use ECDSA, and print it."""
+    from keystead.admin.kmip import rsa_certificate
+
+    raise typer.Exit(rsa_certificate.add_rsa_certificate(data, as_json=as_json))
 
 
 @app.command("create-key")

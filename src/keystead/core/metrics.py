@@ -265,6 +265,13 @@ KMIP_CERTIFICATE_EXPIRY_METRIC: Final = _define_metric(
     "Earliest expiry among the registered certificates of a KMIP client, as Unix time",
     "client",
 )
+KMIP_CLIENT_PERMITTED_METRIC: Final = _define_metric(
+    "authentication service",
+    "gauge",
+    "keystead_kmip_client_permitted",
+    "0 if the policies or the permissions boundary of a KMIP client allow it to get no object at all",
+    "client",
+)
 IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = _define_metric(
     "identity service",
     "gauge",

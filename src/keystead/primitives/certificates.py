@@ -6,10 +6,12 @@ from ipaddress import ip_address
 from typing import Final, NewType
 
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.asymmetric.ec import (
     ECDSA,
     SECP256R1,
     SECP384R1,
+    EllipticCurvePrivateKey,
     EllipticCurvePublicKey,
     generate_private_key,
 )
@@ -69,6 +71,8 @@ ES384_SIGNATURE_BYTES: Final = 96
 """Size of an ES384 signature (RFC 9053, section 2.1): two numbers of 48 bytes."""
 _SELF_SIGNED_VALIDITY: Final = timedelta(days=3650)
 """The validity period of a self-signed certificate, which clients pin."""
+_RSA_PUBLIC_EXPONENT: Final = 65_537
+_RSA_KEY_BITS: Final = 3_072
 _KEY_USAGE_FLAGS: Final = (
     "digital_signature",
     "content_commitment",
@@ -97,16 +101,29 @@ def read_subject_names(pem: bytes) -> tuple[str, ...]:
     return (*subject.get_values_for_type(DNSName), *map(str, subject.get_values_for_type(IPAddress)))
 
 
-def create_self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
+def generate_tls_key(*, uses_rsa: bool) -> rsa.RSAPrivateKey | EllipticCurvePrivateKey:
+    """Return a new private key for a certificate: RSA with 3,072 bits, or else P-256."""
+    if uses_rsa:
+        return rsa.generate_private_key(_RSA_PUBLIC_EXPONENT, _RSA_KEY_BITS)
+    return generate_private_key(SECP256R1())
+
+
+def has_rsa_key(pem: bytes) -> bool:
+    """Whether the first of these valid PEM certificates is for an RSA key."""
+    return load_pem_x509_certificate(pem).public_key_algorithm_oid == PublicKeyAlgorithmOID.RSAES_PKCS1_v1_5
+
+
+def create_self_signed(hosts: Sequence[str], now: int, *, uses_rsa: bool = False) -> tuple[bytes, bytes]:
     """Create a self-signed server certificate for ``hosts``. Return the certificate and its private key in PEM.
 
     Clients must trust this certificate directly. ``now`` is in milliseconds since the epoch.
     """
-    key = generate_private_key(SECP256R1())
+    key = generate_tls_key(uses_rsa=uses_rsa)
     begin = datetime.fromtimestamp(now / 1000, UTC)
     name = Name([NameAttribute(NameOID.COMMON_NAME, hosts[0])])
     identifier = SubjectKeyIdentifier.from_public_key(key.public_key())
     usage = {item: item in {"digital_signature", "key_cert_sign"} for item in _KEY_USAGE_FLAGS}
+    usage["key_encipherment"] = uses_rsa
     certificate = (
         CertificateBuilder(name, name, key.public_key(), random_serial_number(), begin, begin + _SELF_SIGNED_VALIDITY)
         .add_extension(SubjectAlternativeName([to_general_name(host) for host in hosts]), critical=False)

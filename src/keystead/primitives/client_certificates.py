@@ -4,22 +4,40 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
-from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID, NameOID
 
 from keystead.errors import FormatError
+from keystead.primitives.certificates import generate_tls_key
 
 _MIN_RSA_BITS: Final = 2_048
+_TLS_CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_NETSCAPE_TYPE_OID: Final = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
+_NETSCAPE_CLIENT_BIT: Final = 0x80
+_SUPPORTED_CRITICAL_EXTENSIONS: Final = (
+    ExtensionOID.BASIC_CONSTRAINTS,
+    ExtensionOID.CERTIFICATE_POLICIES,
+    ExtensionOID.CRL_DISTRIBUTION_POINTS,
+    ExtensionOID.EXTENDED_KEY_USAGE,
+    ExtensionOID.INHIBIT_ANY_POLICY,
+    ExtensionOID.KEY_USAGE,
+    ExtensionOID.NAME_CONSTRAINTS,
+    ExtensionOID.OCSP_NO_CHECK,
+    ExtensionOID.POLICY_CONSTRAINTS,
+    ExtensionOID.POLICY_MAPPINGS,
+    ExtensionOID.SUBJECT_ALTERNATIVE_NAME,
+    _NETSCAPE_TYPE_OID,
+)
+"""OpenSSL rejects a certificate in which any other extension is critical."""
 _CLOCK_SKEW_ALLOWANCE: Final = timedelta(hours=1)
 """A new certificate must also be valid on a host whose clock is behind."""
 
 
-def create_client_certificate(common_name: str, now: int, days: int) -> tuple[bytes, bytes]:
+def create_client_certificate(common_name: str, now: int, days: int, *, uses_rsa: bool = False) -> tuple[bytes, bytes]:
     """Return a new certificate and its private key, both in PEM. ``now`` is in milliseconds since the epoch."""
-    key, moment = generate_private_key(SECP256R1()), datetime.fromtimestamp(now // 1000, UTC)
+    key, moment = generate_tls_key(uses_rsa=uses_rsa), datetime.fromtimestamp(now // 1000, UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     # A renewed certificate has the same subject as the old one, so OpenSSL needs the identifiers to tell them apart.
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -61,9 +79,33 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
         raise FormatError("the extended key usage of the certificate does not include TLS client authentication")
     if not all(usage.digital_signature or usage.key_agreement for usage in usages):
         raise FormatError("the key usage of the certificate does not include digital signatures")
-    if isinstance(key, RSAPublicKey) and key.key_size < _MIN_RSA_BITS:
-        raise FormatError(f"the RSA key has {key.key_size} bits, but TLS needs at least {_MIN_RSA_BITS}")
+    _require_usable_key(key)
+    for extension in certificate.extensions:
+        _require_usable_extension(extension)
     return der, expires
+
+
+def _require_usable_key(key: object) -> None:
+    if isinstance(key, rsa.RSAPublicKey):
+        if key.key_size < _MIN_RSA_BITS:
+            raise FormatError(f"the RSA key has {key.key_size} bits, but TLS needs at least {_MIN_RSA_BITS}")
+    elif isinstance(key, ec.EllipticCurvePublicKey):
+        if not isinstance(key.curve, _TLS_CURVES):
+            raise FormatError(f"the key is on the curve {key.curve.name}, but TLS needs P-256, P-384 or P-521")
+    elif not isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey):
+        raise FormatError("TLS needs a certificate with an RSA, ECDSA or EdDSA key")
+
+
+def _require_usable_extension(extension: x509.Extension[x509.ExtensionType]) -> None:
+    if extension.critical and extension.oid not in _SUPPORTED_CRITICAL_EXTENSIONS:
+        raise FormatError(f"TLS does not support the critical extension {extension.oid.dotted_string}")
+    if extension.oid == _NETSCAPE_TYPE_OID and not extension.value.public_bytes()[-1] & _NETSCAPE_CLIENT_BIT:
+        raise FormatError("the Netscape certificate type does not include TLS clients")
+
+
+def has_root_in_chain(pem: bytes) -> bool:
+    """Whether valid PEM certificates include a self-issued one, without which most clients cannot verify a chain."""
+    return any(item.subject == item.issuer for item in x509.load_pem_x509_certificates(pem))
 
 
 def could_be_mistaken_for_issuer(first: bytes, second: bytes) -> bool:

@@ -46,7 +46,7 @@ class Acceptor:
         siblings: SiblingProcesses | None = None,
         *,
         select_tls: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None,
-        on_tls_error: Callable[[ssl.SSLError], None] | None = None,
+        on_tls_error: Callable[[str, ssl.SSLError], None] | None = None,
     ) -> None:
         """Start accepting; ``protocol`` creates the handler of each connection.
 
@@ -55,6 +55,7 @@ class Acceptor:
         one. ``siblings`` are the other processes that accept on this socket.
 
         ``select_tls`` replaces ``tls``. It returns the context for each connection, or None to close the connection.
+        ``on_tls_error`` gets the client's IP address and the error of each handshake that fails.
         """
         self._listener = listener
         self._protocol = protocol
@@ -157,7 +158,10 @@ class Acceptor:
             self._siblings.publish_connection_count()
 
     async def _open(self, connection: socket.socket) -> None:
-        tls = self._tls
+        tls, address = self._tls, ""
+        if self._on_tls_error is not None:
+            with suppress(OSError):  # a failed handshake closes the socket, so ask now
+                address = connection.getpeername()[0]
         if self._select_tls is not None:
             try:
                 tls = await self._select_tls()
@@ -172,7 +176,7 @@ class Acceptor:
             )
         except OSError as error:  # the client has disconnected, or its handshake has failed
             if self._on_tls_error is not None and isinstance(error, ssl.SSLError):
-                self._on_tls_error(error)
+                self._on_tls_error(address, error)
 
     def _has_enough_free_file_descriptors(self, connection: socket.socket) -> bool:
         """Return whether RESERVED_FILE_DESCRIPTORS descriptors remain free after accepting a connection.

@@ -28,9 +28,11 @@ from keystead.services.authentication.server import CachingMacKeyProvider
 from keystead.services.kmip.application import KmipApplication
 from keystead.services.kmip.object_store import KmipCaller, KmipObjectStore
 from keystead.services.kmip.operations import KmipOperations
+from keystead.services.kmip.refusal_log import RefusalLog
 from tests.simulation.front_door import convert_request
 from tests.simulators import key_stores
 from tests.simulators.front_end import call_application
+from tests.simulators.kmip_objects import make_unreachable_limit
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.parties import make_person
 from tests.simulators.regions import NEAR, Regions
@@ -64,9 +66,18 @@ class Installation(Regions):
         self.domain.change(AddOperator(replace(self.domain.operators["front-end"], permissions=(Permission.KMIP,))))
         self._start_key_store_service()
         self._start_authenticator()
-        store = KmipObjectStore(self, self.executors[NEAR], NEAR, dict.fromkeys(REQUEST_QUOTAS, inf), self.clock)
+        store = KmipObjectStore(
+            self,
+            self.executors[NEAR],
+            NEAR,
+            dict.fromkeys(REQUEST_QUOTAS, inf),
+            self.clock,
+            make_unreachable_limit(self.clock),
+        )
         self.kmip_operations = KmipOperations(store, self.clock, self.randomness)
-        self.kmip = KmipApplication(self.kmip_operations, self.clock, lambda _, kind: self.complaints.append(kind))
+        self.kmip = KmipApplication(
+            self.kmip_operations, self.clock, lambda _, kind: self.complaints.append(kind), RefusalLog(dict, self.clock)
+        )
 
     def _start_key_store_service(self):
         self.domain.key_stores = (make_person(key_stores.SERVICE).key.public_key,)

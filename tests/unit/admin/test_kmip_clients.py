@@ -16,9 +16,10 @@ from keystead.admin.kmip import status
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.cli.app import run_cli
 from keystead.core import metrics
-from keystead.core.identities.client_certificates import MAX_CERTIFICATES_PER_USER, add_certificate
+from keystead.core.identities.client_certificates import MAX_CERTIFICATES_PER_USER, add_certificate, remove_certificates
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.principals import ClientCertificate, Identity
+from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host.config.schema import KmipConfiguration, ServedRegionConfiguration
@@ -177,7 +178,14 @@ def test_a_certificate_that_never_expires_can_be_listed(capsys):
 
 @pytest.mark.parametrize(
     ("options", "message"),
-    [("rsa:1024", "1024 bits"), ("rsa:2048 -addext extendedKeyUsage=serverAuth", "client authentication")],
+    [
+        ("rsa:1024", "1024 bits"),
+        ("ed25519 -addext extendedKeyUsage=serverAuth", "client authentication"),
+        ("ed25519 -addext nsCertType=server", "Netscape"),
+        ("ed25519 -addext 1.2.3.4=critical,DER:05:00", "critical extension 1.2.3.4"),
+        ("ec -pkeyopt ec_paramgen_curve:secp256k1", "secp256k1"),
+        ("ec -pkeyopt ec_paramgen_curve:P-224", "secp224r1"),
+    ],
 )
 def test_a_certificate_that_tls_would_reject_is_not_registered(options, message, capsys):
     command = f"openssl req -x509 -nodes -subj /CN=nas -keyout nas.key -out nas.pem -newkey {options}"
@@ -227,6 +235,9 @@ def test_the_client_gets_the_certificate_of_the_server_but_not_a_key_in_the_same
     report = json.loads(capsys.readouterr().out)
     assert (report["host"], report["port"]) == ("localhost", 1234)
     assert Path("nas/ca.pem").read_text() == certificate.read_text()
+    assert Path("nas/ca-and-client.pem").read_text() == certificate.read_text() + Path("nas/client.pem").read_text()
+    assert run_kmip_command("add-client", "other", "--certificate", "nas/ca.pem") != 0
+    assert "belongs to the KMIP service" in capsys.readouterr().err
 
 
 def test_iam_neither_renames_nor_deletes_a_client():
@@ -239,6 +250,10 @@ def test_iam_neither_renames_nor_deletes_a_client():
         iam.update_user(UserName="nas", NewUserName="other")
     with pytest.raises(ClientError, match="DeleteConflict"):
         iam.delete_user(UserName="nas")
+    iam.put_user_policy(UserName="nas", PolicyName="kmip", PolicyDocument=IDENTITY_POLICY_FOR_KMIP_CLIENTS)
+    store.replace_identities(remove_certificates(store.identities, "user/nas", None))
+    with pytest.raises(ClientError, match="cannot be renamed"):
+        iam.update_user(UserName="nas", NewUserName="other")
 
 
 @pytest.mark.parametrize(("days", "words"), [(31, None), (29, "expires in 29 days"), (-1, "has expired")])

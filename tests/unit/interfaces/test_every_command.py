@@ -55,6 +55,8 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "kmip add-client": (("nas", "--output", "nas", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "kmip renew": (("nas", "--certificate", "taken", *MISSING_DATA_OPTIONS), ExitStatus.REFUSED),
     "kmip revoke": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.USAGE),
+    "kmip restore-policy": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "kmip add-rsa-certificate": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "kmip list-clients": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "kmip create-key": (("ceph", "photos", "--bits", "100", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
     "host add-service events": (("--root", "nowhere"), ExitStatus.NOT_FOUND),

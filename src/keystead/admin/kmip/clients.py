@@ -1,6 +1,8 @@
 """``keystead kmip``: registers, renews, lists and revokes the certificates of KMIP clients."""
 
+import asyncio
 import re
+import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -11,18 +13,24 @@ from msgspec.structs import replace
 
 from keystead.admin.domain import files
 from keystead.admin.iam.principals import lock_identity_store, read_identity_store
+from keystead.admin.kmip.rsa_certificate import read_rsa_certificate
 from keystead.admin.kmip.server import ServerDescription, describe_server
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.principals import ClientCertificate, Identities, Identity
 from keystead.core.identities.session import format_iso_time
-from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
+from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
+from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_console, create_table, print_fields
+from keystead.persistence import kmip_index
+from keystead.persistence.engine import open_database_context
+from keystead.primitives.certificates import extract_certificates, has_rsa_key
 from keystead.primitives.client_certificates import (
     could_be_mistaken_for_issuer,
     create_client_certificate,
+    has_root_in_chain,
     read_client_certificate,
 )
 from keystead.services.authentication.credentials import CredentialStore
@@ -30,9 +38,10 @@ from keystead.services.authentication.credentials import CredentialStore
 CERTIFICATE_FILE: Final = "client.pem"
 KEY_FILE: Final = "client.key"
 CA_CERTIFICATE_FILE: Final = "ca.pem"
+BUNDLE_FILE: Final = "ca-and-client.pem"
+"""For clients such as TrueNAS, whose one CA setting must verify both the server and their own certificate."""
 DEFAULT_VALIDITY_DAYS: Final = 1_825
 """Five years: a long lifetime, because an appliance whose certificate has expired cannot unlock its disks."""
-_POLICY_NAME: Final = "kmip"
 _MAX_COMMON_NAME_CHARACTERS: Final = 64
 _FINGERPRINT_PATTERN: Final = re.compile(r"[0-9a-f]{64}")
 
@@ -44,6 +53,7 @@ class CertificateOptions(msgspec.Struct, frozen=True):
     certificate: Path | None
     """The client's own certificate; None to create one."""
     days: int | None
+    uses_rsa: bool
 
 
 class CertificateReport(msgspec.Struct, frozen=True):
@@ -71,9 +81,12 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     The certificate is either supplied in ``options`` or generated. Raises OperatorError.
     """
     now, server = HostClock().now(), describe_server(data)
-    certificate, contents = _prepare_certificate(name, options, now)
+    certificate, chain, contents = _prepare_certificate(name, options, now)
     if server.certificate:
-        contents[CA_CERTIFICATE_FILE] = server.certificate
+        authority = server.certificate + read_rsa_certificate(data)
+        _reject_server_certificate(authority, certificate)
+        contents[CA_CERTIFICATE_FILE] = authority
+        contents[BUNDLE_FILE] = authority + chain
     with lock_identity_store(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials:
         identities = credentials.identities
         arn = _resolve_client(identities, name)
@@ -93,6 +106,25 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     else:
         _print_settings(report, paths)
     _print_next_steps(user, certificate, server)
+    if BUNDLE_FILE in paths:
+        _print_missing_certificates(data, server, chain)
+    if not is_renewal:
+        _print_existing_objects(data, user)
+    return ExitStatus.DONE
+
+
+def restore_policy(data: Path, name: str, *, as_json: bool) -> int:
+    """Put the default policy for KMIP clients on an existing client; raises OperatorError."""
+    with lock_identity_store(data, "kmip-restore-policy") as credentials:
+        user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
+        if not user.certificates:
+            raise NotFoundError(f"{user.arn} is not a KMIP client", "use keystead kmip add-client")
+        policies = user.inline_policies | {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS}
+        credentials.replace_identities(_put_policies(credentials.identities, user, policies))
+    if as_json:
+        print_json({"arn": user.arn, "policy": KMIP_POLICY_NAME})
+    else:
+        print_lines(f"{user.arn} has the policy {KMIP_POLICY_NAME}")
     return ExitStatus.DONE
 
 
@@ -131,13 +163,17 @@ def list_clients(data: Path, *, as_json: bool) -> int:
 
 def _prepare_certificate(
     name: str, options: CertificateOptions, now: int
-) -> tuple[ClientCertificate, dict[str, bytes]]:
-    """Return the certificate to register, and a dict (file name to content) of files to write for the client."""
+) -> tuple[ClientCertificate, bytes, dict[str, bytes]]:
+    """Return the certificate to register, its chain in PEM, and the files to write for the client, by name."""
     if options.certificate is not None:
         if options.days is not None:
             raise UsageError("--days cannot change the expiry date of an existing certificate", "omit --days")
+        if options.uses_rsa:
+            raise UsageError("--rsa cannot change the key of an existing certificate", "omit --rsa")
+        content = files.read_document(options.certificate)
         try:
-            return ClientCertificate(*read_client_certificate(files.read_document(options.certificate))), {}
+            existing = ClientCertificate(*read_client_certificate(content))
+            return existing, extract_certificates(content) if b"-----BEGIN" in content else _encode_pem(existing), {}
         except FormatError as error:
             raise ForbiddenError(
                 f"{options.certificate}: {error}", "specify the client's TLS certificate with --certificate"
@@ -149,8 +185,13 @@ def _prepare_certificate(
     subject = name.rpartition("/")[2]
     if not (subject.isascii() and 0 < len(subject) <= _MAX_COMMON_NAME_CHARACTERS):
         raise UsageError(f"{name!r} is not a valid name for a client", "use up to 64 letters, digits and hyphens")
-    certificate, key = create_client_certificate(subject, now, options.days or DEFAULT_VALIDITY_DAYS)
-    return ClientCertificate(*read_client_certificate(certificate)), {KEY_FILE: key, CERTIFICATE_FILE: certificate}
+    days = options.days or DEFAULT_VALIDITY_DAYS
+    pem, key = create_client_certificate(subject, now, days, uses_rsa=options.uses_rsa)
+    return ClientCertificate(*read_client_certificate(pem)), pem, {KEY_FILE: key, CERTIFICATE_FILE: pem}
+
+
+def _encode_pem(certificate: ClientCertificate) -> bytes:
+    return ssl.DER_cert_to_PEM_cert(certificate.der).encode()
 
 
 def _resolve_client(identities: Identities, name: str) -> str:
@@ -173,12 +214,19 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     client_certificates.require_identity_is_iam_user(user)
     if user.certificates:
         raise ForbiddenError(f"{arn} is already a KMIP client", "to add another certificate, run 'keystead kmip renew'")
-    policies = {
-        _POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS
-    } | user.inline_policies  # an operator may have narrowed it
+    # An existing policy of that name stays, because an operator may have narrowed it.
+    return _put_policies(identities, user, {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS} | user.inline_policies)
+
+
+def _put_policies(identities: Identities, user: Identity, policies: Mapping[str, str]) -> Identities:
     return principals.put_identity(
         identities, replace(user, policies=tuple(policies.values()), policy_names=tuple(policies))
     )
+
+
+def _reject_server_certificate(authority: bytes, added: ClientCertificate) -> None:
+    if _encode_pem(added) in authority:
+        raise ForbiddenError("this certificate belongs to the KMIP service", "specify the client's own certificate")
 
 
 def _reject_conflicting_certificate(identities: Identities, added: ClientCertificate) -> None:
@@ -237,11 +285,38 @@ def _print_settings(report: RegistrationReport, paths: Mapping[str, Path]) -> No
             "client certificate": [str(paths.get(CERTIFICATE_FILE, ""))],
             "client key": [str(paths.get(KEY_FILE, ""))],
             "server CA": [str(paths.get(CA_CERTIFICATE_FILE, ""))],
+            "CA of both": [str(paths.get(BUNDLE_FILE, ""))],
             "principal": [report.arn],
             "fingerprint": [report.fingerprint],
             "expires": [report.expires],
         }
     )
+
+
+def _print_missing_certificates(data: Path, server: ServerDescription, chain: bytes) -> None:
+    if not has_root_in_chain(chain):
+        print_message(f"if the client needs {BUNDLE_FILE}, append the certificates of the CA that issued its own")
+    if has_rsa_key(chain) and not has_rsa_key(server.certificate) and not read_rsa_certificate(data):
+        print_message("if the client cannot use ECDSA, have it trust the output of keystead kmip add-rsa-certificate")
+
+
+def _print_existing_objects(data: Path, user: Identity) -> None:
+    """Say that a new client gets the objects of an earlier client with its name."""
+
+    async def count_objects() -> int:
+        async with open_database_context(locate_repository(data)) as database:
+            return await kmip_index.count_objects(database, user.arn, with_destroyed=False)
+
+    remedy = f"if that is not intended, run keystead kmip revoke {user.arn} --all"
+    try:
+        count = asyncio.run(count_objects())
+    except (OSError, OperatorError, RepositoryError):
+        print_message(
+            f"the client gets any objects that belong to the name {user.name[2]}, which keystead key list shows"
+        )
+        return
+    if count:
+        print_message(f"the client gets the existing objects of the name {user.name[2]} ({count}); {remedy}")
 
 
 def _print_next_steps(user: Identity, added: ClientCertificate, server: ServerDescription) -> None:

@@ -2,13 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.core import metrics
+from keystead.core.domain.state import Permission
 from keystead.core.kmip.constants import State
 from keystead.core.kmip.objects import ManagedObject, ObjectMetadata
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import FormatError
+from keystead.errors import FormatError, OperatorError
+from keystead.host import service_names
+from keystead.host.config import production
 from keystead.persistence.kmip_index import PendingObject
 
 _SECONDS_PER_DAY: Final = 86_400
@@ -29,6 +34,41 @@ def find_client_warnings(authentication: MonitoringReport, now: float) -> list[s
         if sample.metric == metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.name
         and sample.value - now <= _EXPIRY_WARNING_SECONDS
     ]
+
+
+def find_permission_warnings(authentication: MonitoringReport) -> list[str]:
+    """Return a warning for each client whose policies let it get no object."""
+    return [
+        f"the KMIP client {sample.labels[0]} may not get its keys, because its policies or its boundary lack "
+        f"kms:Decrypt. If its policy was deleted, run keystead kmip restore-policy {sample.labels[0]}"
+        for sample in authentication.samples
+        if sample.metric == metrics.KMIP_CLIENT_PERMITTED_METRIC.name and not sample.value
+    ]
+
+
+def find_missing_service_warnings(
+    authentication: MonitoringReport | None, kmip: MonitoringReport | None, data: Path, *, has_other_hosts: bool
+) -> list[str]:
+    """Return a warning if clients are registered but no KMIP service is enabled, given this host's reports."""
+    samples = () if authentication is None else authentication.samples
+    if kmip is not None or all(sample.metric != metrics.KMIP_CLIENT_PERMITTED_METRIC.name for sample in samples):
+        return []
+    problem = "KMIP clients are registered, but cannot get their keys without the KMIP service"
+    directory = production.find_configuration_directory(data)
+    if directory is None:
+        return [f"{problem}: start keystead up with --kmip"]
+    # A configured service that fails is reported with the other services.
+    if (directory / f"{service_names.KMIP_SERVICE}.toml").exists() or (has_other_hosts and _has_kmip_operator(data)):
+        return []
+    return [f"{problem}: add it, under systemd with keystead host add-service kmip (docs/how-to/kmip.md)"]
+
+
+def _has_kmip_operator(data: Path) -> bool:
+    try:
+        state = read_domain(DomainDocumentLocation(data=data)).state
+    except OperatorError:  # reported elsewhere
+        return True
+    return bool(state.get_operators_with_permission(Permission.KMIP))
 
 
 def find_service_warnings(kmip: MonitoringReport, now: float) -> list[str]:

@@ -187,6 +187,7 @@ async def _collect_status(data: Path) -> StatusReport:
             *continuous_status.find_continuous_backup_warnings(Path.cwd()),
             *_find_object_store_warnings(),
             *await _collect_service_warnings(),
+            *await _find_missing_kmip_service_warnings(has_other_hosts=bool(hosts)),
             *([] if keys is None else await _find_kmip_deletion_warnings(repository)),
             *await find_upgrade_warnings(),
             *await _find_identity_service_warnings(endpoint, data),
@@ -334,6 +335,13 @@ def _find_kmip_service_warnings(report: MonitoringReport, now: float) -> list[st
     return [*failures, *kmip_status.find_service_warnings(report, now)]
 
 
+async def _find_missing_kmip_service_warnings(*, has_other_hosts: bool) -> list[str]:
+    names = (service_names.AUTHENTICATION_SERVICE, service_names.KMIP_SERVICE)
+    reports = await read_reports_from_processes(UnixNetwork(), {name: _find_monitoring_address(name) for name in names})
+    authentication, kmip = (reports[name] for name in names)
+    return kmip_status.find_missing_service_warnings(authentication, kmip, Path(), has_other_hosts=has_other_hosts)
+
+
 async def _find_kmip_deletion_warnings(repository: str) -> list[str]:
     try:
         async with open_database_context(repository) as database:
@@ -357,6 +365,7 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[
     return [
         *find_identity_store_warnings(report),
         *kmip_status.find_client_warnings(report, now),
+        *kmip_status.find_permission_warnings(report),
         *[f"cannot fetch the keys of the issuer {url}: {cause}" for url, cause in failures.items()],
     ]
 

@@ -21,6 +21,8 @@ VIA_SERVICE_VALUE_FOR_KMIP: Final = "kmip"
 KMIP_INDEX_PREFIX: Final = "kmip/"
 PENDING_DELETION_INDEX_PREFIX: Final = f"{KMIP_INDEX_PREFIX}/pending/"
 """Lists the objects whose deletion an administrator has scheduled. No owner's name is empty, so no owner has it."""
+KMIP_POLICY_NAME: Final = "kmip"
+"""The name of the inline policy that a user gets when it becomes a KMIP client."""
 IDENTITY_POLICY_FOR_KMIP_CLIENTS: Final = f"""{{
   "Version": "2012-10-17",
   "Statement": [{{

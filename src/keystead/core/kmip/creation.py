@@ -28,6 +28,8 @@ MAX_KEY_MATERIAL_BYTES: Final = 8_192
 KEY_LENGTHS_BITS: Final = {Algorithm.AES: (128, 192, 256), Algorithm.RSA: (2048, 3072, 4096)}
 """The keys that Keystead generates."""
 _UNSPECIFIED_RNG_ALGORITHM: Final = 1
+_IGNORED_ATTRIBUTES: Final = ("Fresh",)
+"""A client may state this for a new object, but it only affects searches by Object Group Member, which are rejected."""
 
 
 def parse_create_request(payload: Item, now: int) -> ObjectMetadata:
@@ -111,7 +113,11 @@ def _read_template(template: Item | None) -> tuple[Attribute, ...]:
 
 
 def _read_attributes(items: Iterable[Item]) -> tuple[Attribute, ...]:
-    attributes = tuple(map(Attribute.from_item, items))
+    attributes = [
+        Attribute.from_item(item)
+        for item in items
+        if item.require(Tag.ATTRIBUTE_NAME).as_text() not in _IGNORED_ATTRIBUTES
+    ]
     for attribute in attributes:
         if get_rule(attribute.name).access is AttributeMutability.NEVER:
             raise KmipError(Reason.INVALID_FIELD, f"Only the server sets the attribute {attribute.name}.")

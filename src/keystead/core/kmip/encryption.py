@@ -32,6 +32,8 @@ ENCRYPT_FIELDS: Final = (
     Tag.CRYPTOGRAPHIC_PARAMETERS,
     Tag.DATA,
     Tag.IV_COUNTER_NONCE,
+    Tag.INIT_INDICATOR,
+    Tag.FINAL_INDICATOR,
     Tag.AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA,
 )
 DECRYPT_FIELDS: Final = (*ENCRYPT_FIELDS, Tag.AUTHENTICATED_ENCRYPTION_TAG)
@@ -49,6 +51,7 @@ class _CipherParameters(msgspec.Struct, frozen=True, gc=False):
     mode: CipherMode
     is_padded: bool
     has_random_iv: bool
+    iv_length: Item | None
     tag_bytes: int | None
 
 
@@ -66,11 +69,7 @@ def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
     if size > MAX_PLAINTEXT_BYTES:
         raise KmipError(Reason.INVALID_FIELD, f"Encrypt takes up to {MAX_PLAINTEXT_BYTES} bytes, not {size}.")
     is_iv_generated = parameters.has_random_iv and payload.find(Tag.IV_COUNTER_NONCE) is None
-    iv = (
-        randomness.generate_bytes(_RANDOM_IV_BYTES[parameters.mode])
-        if is_iv_generated
-        else _read_iv(payload, parameters)
-    )
+    iv = randomness.generate_bytes(_choose_iv_size(parameters)) if is_iv_generated else _read_iv(payload, parameters)
     tag = b""
     if parameters.mode is CipherMode.GCM:
         ciphertext, tag = kmip_keys.encrypt_gcm(material, iv, data, _read_additional_data(payload))
@@ -122,6 +121,7 @@ def _require_key_usable_for(key: ManagedObject, material: bytes, usage: Cryptogr
 
 def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _CipherParameters:
     """Read the request's Cryptographic Parameters, or else the key's."""
+    _require_single_part(payload)
     item = payload.find(Tag.CRYPTOGRAPHIC_PARAMETERS) or key.find_value(names.CRYPTOGRAPHIC_PARAMETERS)
     if item is None or item.find(Tag.BLOCK_CIPHER_MODE) is None:
         raise KmipError(
@@ -131,7 +131,7 @@ def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Ci
     _read_supported_enumeration(item, Tag.CRYPTOGRAPHIC_ALGORITHM, (Algorithm.AES,))
     mode = CipherMode(_read_supported_enumeration(item, Tag.BLOCK_CIPHER_MODE, tuple(CipherMode)))
     is_padded = _read_supported_enumeration(item, Tag.PADDING_METHOD, (Padding.NONE, Padding.PKCS5)) == Padding.PKCS5
-    random_iv, tag_length = item.find(Tag.RANDOM_IV), item.find(Tag.TAG_LENGTH)
+    tag_length = item.find(Tag.TAG_LENGTH)
     tag_bytes = None if tag_length is None else tag_length.as_integer()
     if mode is not CipherMode.GCM:
         # Ignoring these fields would let the client believe that its data is authenticated.
@@ -147,7 +147,26 @@ def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Ci
         )
     elif tag_bytes is not None and tag_bytes not in _TAG_SIZES_BYTES:
         raise KmipError(Reason.INVALID_FIELD, f"The Tag Length must be 12 to 16 bytes, not {tag_bytes}.")
-    return _CipherParameters(mode, is_padded, random_iv is not None and random_iv.as_boolean(), tag_bytes)
+    return _CipherParameters(mode, is_padded, _is_true(item.find(Tag.RANDOM_IV)), item.find(Tag.IV_LENGTH), tag_bytes)
+
+
+def _require_single_part(payload: Item) -> None:
+    if _is_true(payload.find(Tag.INIT_INDICATOR)) and not _is_true(payload.find(Tag.FINAL_INDICATOR)):
+        raise KmipError(Reason.FEATURE_NOT_SUPPORTED, "Data in several parts is not supported. Send it in one request.")
+
+
+def _is_true(field: Item | None) -> bool:
+    return field is not None and field.as_boolean()
+
+
+def _choose_iv_size(parameters: _CipherParameters) -> int:
+    """Return the bytes of an IV to generate. Only GCM leaves a choice."""
+    if parameters.iv_length is None or parameters.mode is not CipherMode.GCM:
+        return _RANDOM_IV_BYTES[parameters.mode]
+    bits = parameters.iv_length.as_integer()
+    if bits % 8 or bits // 8 not in _IV_SIZES_BYTES[CipherMode.GCM]:
+        raise KmipError(Reason.INVALID_FIELD, f"GCM cannot use an IV Length of {bits} bits. Use 96.")
+    return bits // 8
 
 
 def _read_supported_enumeration(

@@ -28,7 +28,13 @@ _KEY_FORMATS: Final = {
     ObjectType.PRIVATE_KEY: (KeyFormat.PKCS_1, KeyFormat.PKCS_8),
     ObjectType.SECRET_DATA: (KeyFormat.RAW, KeyFormat.OPAQUE),
 }
-_KEY_BLOCK_FIELDS: Final = (Tag.KEY_FORMAT_TYPE, Tag.KEY_VALUE, Tag.CRYPTOGRAPHIC_ALGORITHM, Tag.CRYPTOGRAPHIC_LENGTH)
+_KEY_BLOCK_FIELDS: Final = (
+    Tag.KEY_FORMAT_TYPE,
+    Tag.KEY_COMPRESSION_TYPE,  # means nothing except for elliptic curve keys, but libkmip always sends it
+    Tag.KEY_VALUE,
+    Tag.CRYPTOGRAPHIC_ALGORITHM,
+    Tag.CRYPTOGRAPHIC_LENGTH,
+)
 _SHA_256_ALGORITHM: Final = 6
 
 

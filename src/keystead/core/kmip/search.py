@@ -62,6 +62,11 @@ class LocateQuery(msgspec.Struct, frozen=True, gc=False):
         value = names.find_value(self.filters, names.UNIQUE_IDENTIFIER)
         return None if value is None else value.as_text()
 
+    @property
+    def is_listing(self) -> bool:
+        """Whether the search must read the client's objects in order, because no index finds the match."""
+        return self.unique_name is None and self.identifier is None
+
     def matches(self, candidate: ManagedObject) -> bool:
         """Return whether an object satisfies every filter."""
         attributes = candidate.list_attributes()

@@ -345,6 +345,10 @@ class KmipConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_f
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
     most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MAX_KEYS_PER_ACCOUNT
     """Maximum number of keys of an account, in any state; each KMIP object has one."""
+    max_objects_per_client: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    """Objects of one client, with those that it destroyed in the last 30 days; by default half of ``most_keys``."""
+    max_connections_per_client: Annotated[int, msgspec.Meta(ge=1)] = 256
+    """Connections of one client with all of its certificates. A further one replaces an idle one."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
     group_may_connect: bool = False

@@ -8,6 +8,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from keystead.core.identities.kmip_permissions import may_get_objects
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
 from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession
@@ -278,6 +279,12 @@ class CredentialStore(CredentialReader):
         """Map each KMIP client's user ARN to the earliest expiry time of its certificates, including expired ones."""
         users = [user for user, _ in self._snapshot.certificates.values()]
         return {user.arn: min(entry.expires for entry in user.certificates) for user in users}
+
+    def check_kmip_permissions(self, now: int) -> dict[str, bool]:
+        """Map the ARN of each KMIP client with a valid certificate to whether its policies may let it get objects."""
+        snapshot = self._snapshot
+        holders = [snapshot.find_certificate_holder(fingerprint, now) for fingerprint in snapshot.certificates]
+        return {holder.principal: may_get_objects(holder.attached) for holder in holders if holder and holder.attached}
 
     def create_root_user(self, account: AccountId, policies: tuple[str, ...] = ()) -> tuple[str, str]:
         """Create and store an account's root user with an access key; return the key's id and secret.

@@ -12,6 +12,7 @@ from keystead.core.ports import Clock
 from keystead.errors import KmipError, ServiceError
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.services.kmip.operations import DENIAL_ERROR_CODES, BatchContext, KmipOperations
+from keystead.services.kmip.refusal_log import RefusalLog
 
 _KMIP_REASON_BY_ERROR_CODE: Final = {
     "AlreadyExistsException": Reason.INVALID_FIELD,
@@ -42,9 +43,17 @@ _UNKNOWN_OPERATION_LABEL: Final = "KmipUnknown"
 class KmipApplication:
     """Turns requests into responses. Owned by one event loop."""
 
-    def __init__(self, operations: KmipOperations, clock: Clock, report_failure: Callable[[str, str], None]) -> None:
+    def __init__(
+        self,
+        operations: KmipOperations,
+        clock: Clock,
+        report_failure: Callable[[str, str], None],
+        refusals: RefusalLog,
+    ) -> None:
         """``report_failure`` gets the operation and the kind of each failure that is not the client's fault."""
+        self.identify = operations.identify
         self._handlers = operations.handlers
+        self._refusals = refusals
         self._clock = clock
         self._report_failure = report_failure
         self._outcomes: Counter[tuple[str, str]] = Counter()
@@ -62,16 +71,17 @@ class KmipApplication:
             version = messages.read_version(message)
             request = messages.read_request(message)
         except KmipError as error:
-            return self.reject(error, version)
+            return self.reject(caller, error, version)
         results = await self._run_batch(BatchContext(caller, version), request)
         return messages.encode_response(version, self._clock.now() // 1000, results)
 
-    def reject(self, error: KmipError, version: messages.Version = messages.V1_0) -> bytes:
+    def reject(self, caller: KmipCaller, error: KmipError, version: messages.Version = messages.V1_0) -> bytes:
         """Return the error response to a message that cannot be parsed.
 
         It uses KMIP 1.0, which every client understands, unless the message's version is known.
         """
         self._outcomes[_UNKNOWN_OPERATION_LABEL, "client_error"] += 1
+        self._refusals.report(caller.source, caller.client, error.message, operation=_UNKNOWN_OPERATION_LABEL)
         failure = messages.encode_failure(None, error, version)
         return messages.encode_response(version, self._clock.now() // 1000, [failure])
 
@@ -84,6 +94,7 @@ class KmipApplication:
                 result, outcome = await self._run_batch_item(context, request, item, free_bytes), "success"
             except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
                 failure = self._convert_error(error, label)
+                self._refusals.report(context.caller.source, context.caller.client, failure.message, operation=label)
                 result = messages.encode_failure(item, failure, context.version)
                 outcome = "server_error" if failure.reason == Reason.GENERAL_FAILURE else "client_error"
             self._outcomes[label, outcome] += 1
@@ -97,7 +108,7 @@ class KmipApplication:
         handler = self._handlers.get(item.operation)
         if handler is None:
             raise KmipError(Reason.OPERATION_NOT_SUPPORTED, f"The operation {item.operation} is not supported.")
-        if request.on_error is BatchOption.UNDO and len(request.items) > 1:
+        if request.on_error is BatchOption.UNDO and _may_need_undo(request):
             raise KmipError(
                 Reason.FEATURE_NOT_SUPPORTED,
                 "The Batch Error Continuation Option Undo is not supported. Use Stop or Continue.",
@@ -124,3 +135,8 @@ class KmipApplication:
         if reason is Reason.GENERAL_FAILURE:
             self._report_failure(operation, error.code)
         return KmipError(reason, error.message or error.code)
+
+
+def _may_need_undo(request: Request) -> bool:
+    """Whether an item of the batch could fail after an earlier one has changed something."""
+    return any(item.operation in _MUTATING_OPERATIONS for item in request.items[:-1])

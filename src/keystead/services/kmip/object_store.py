@@ -14,6 +14,7 @@ from keystead import errors
 from keystead.core.backoff import Backoff
 from keystead.core.keys.kmip import get_owner_name
 from keystead.core.operations.operation import Operation
+from keystead.core.operations.paging import encode_marker
 from keystead.core.operations.table import find_operation
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import AuthenticatedRequest, KmipRequest
@@ -27,6 +28,7 @@ from keystead.identifiers import Region, is_key_id
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.execution import RequestExecutor
 from keystead.primitives.digest import sha256
+from keystead.services.kmip.object_limit import ObjectLimit
 from keystead.transport.clients.authentication_client import AuthenticationClient
 
 ResponseT = TypeVar("ResponseT", bound=Shape)
@@ -46,6 +48,8 @@ class KmipCaller(msgspec.Struct, frozen=True):
     """The SHA-256 of its certificate in DER."""
     source: str
     """Its IP address."""
+    client: str = ""
+    """The ARN of its user, for limits and logs but never for authorization."""
 
 
 class BlockingRateLimiter:
@@ -83,6 +87,7 @@ class KmipObjectStore:
         region: Region,
         rates: Mapping[str, float],
         clock: Clock,
+        limit: ObjectLimit,
     ) -> None:
         """``authentication`` must send a ``KmipRequestBatch``. ``rates`` maps each quota to requests per second."""
         self._authentication = authentication
@@ -90,8 +95,13 @@ class KmipObjectStore:
         self._region = region
         self._quotas = BlockingRateLimiter(rates)
         self._clock = clock
-        self._owners: dict[bytes, str] = {}
-        """The owner of each certificate, as of its last successful authentication."""
+        self._limit = limit
+        self._users: dict[bytes, str] = {}
+        """The ARN of each certificate's user, as of its last successful authentication."""
+
+    async def identify(self, caller: KmipCaller) -> str:
+        """Return the ARN of the user that a certificate last belonged to; authenticate it if that is unknown."""
+        return self._users.get(caller.fingerprint) or await self.authenticate(caller)
 
     async def authenticate(self, caller: KmipCaller) -> str:
         """Authenticate a client by its certificate, and return the ARN of the certificate's IAM user."""
@@ -110,11 +120,14 @@ class KmipObjectStore:
     async def create(self, caller: KmipCaller, objects: Sequence[NewKmipObject]) -> list[KmipObject]:
         """Create one object, or both keys of a key pair. Either all are stored or none."""
         request = kmip.CreateKmipObjectsRequest(objects=list(objects))
-        return (
-            await self._execute_with_retries(
-                caller, kmip.CREATE_KMIP_OBJECTS_OPERATION, lambda _: request, kmip.KmipObjectList
-            )
-        ).objects
+        try:
+            async with self._limit.reserve(await self.identify(caller), len(objects)):
+                created = await self._execute_with_retries(
+                    caller, kmip.CREATE_KMIP_OBJECTS_OPERATION, lambda _: request, kmip.KmipObjectList
+                )
+        except errors.RepositoryError as error:
+            raise _convert_error(error) from None
+        return created.objects
 
     async def get(self, caller: KmipCaller, key_id: str) -> KmipObject:
         """Return an object with its value."""
@@ -145,9 +158,9 @@ class KmipObjectStore:
                 raise
             return None
 
-    async def list_objects(self, caller: KmipCaller) -> AsyncIterator[KmipObject]:
-        """Yield the client's objects without their values, oldest first. A page is read only when it is needed."""
-        marker: str | None = None
+    async def list_objects(self, caller: KmipCaller, after: str = "") -> AsyncIterator[KmipObject]:
+        """Yield the client's objects after this key ID without their values, oldest first, reading pages as needed."""
+        marker = encode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, after) if after else None
         while True:
             page = await self._list_page(caller, marker)
             for stored in page.objects:
@@ -210,10 +223,10 @@ class KmipObjectStore:
         # the authentication tells who the owner is. The first request with a certificate, and the first after the
         # certificate has moved to another user, is therefore built twice.
         while True:
-            assumed_owner = self._owners.get(caller.fingerprint, "")
+            assumed_owner = get_owner_name(self._users.get(caller.fingerprint, ""))
             body = msgspec.json.encode(build_request(assumed_owner))
             authenticated = await self._fetch_authentication_proof(caller, operation.name, sha256(body))
-            if self._owners[caller.fingerprint] == assumed_owner:
+            if get_owner_name(self._users[caller.fingerprint]) == assumed_owner:
                 break
         request = decode_request(operation.name, body)
         quota = operation.get_quota_name(request)
@@ -232,7 +245,7 @@ class KmipObjectStore:
     ) -> AuthenticatedRequest:
         request = KmipRequest(caller.fingerprint, self._region, action, body_digest, caller.source)
         authenticated = await self._authentication.authenticate(request)
-        self._owners[caller.fingerprint] = get_owner_name(read_unverified_claims(authenticated.proof).principal)
+        self._users[caller.fingerprint] = read_unverified_claims(authenticated.proof).principal
         return authenticated
 
     async def _back_off_or_raise_error(

@@ -19,6 +19,7 @@ from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.aws_json.kmip import KmipObject, NewKmipObject
 from keystead.errors import FormatError, KmipError, ServiceError
 from keystead.primitives.kmip_keys import generate_rsa_key_pair
+from keystead.services.kmip.locate_cursors import LocateCursors
 from keystead.services.kmip.object_store import KmipCaller, KmipObjectStore
 
 ResultT = TypeVar("ResultT")
@@ -57,8 +58,10 @@ class KmipOperations:
 
     def __init__(self, store: KmipObjectStore, clock: Clock, randomness: Randomness) -> None:
         self._store = store
+        self.identify = store.identify
         self._clock = clock
         self._randomness = randomness
+        self._cursors = LocateCursors(clock)
         self._rsa_generation = asyncio.Lock()
         """Limits the generation of RSA keys to one core."""
         self._rsa_turns: defaultdict[bytes, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -116,41 +119,45 @@ class KmipOperations:
         context.placeholder = None
         search = LocateQuery.from_payload(payload)
         found: list[str] = []
-        to_skip = search.offset
-        async for candidate in self._iter_objects_that_may_match(context.caller, search):
+        after = self._cursors.find(context.caller.client, search)
+        to_skip = 0 if after else search.offset
+        async for key_id, candidate in self._iter_objects_that_may_match(context.caller, search, after):
             if not search.matches(candidate):
                 continue
             if to_skip:
                 to_skip -= 1
                 continue
             found.append(candidate.identifier)
+            after = key_id
             if len(found) > MAX_LOCATED_OBJECTS:  # a shortened list would look complete
                 problem = f"More than {MAX_LOCATED_OBJECTS} objects match. Use Maximum Items and Offset Items."
                 raise KmipError(Reason.RESPONSE_TOO_LARGE, problem)
             if len(found) == search.limit:
                 break
+        if found and search.limit and search.is_listing:
+            self._cursors.remember(context.caller.client, search, len(found), after)
         if len(found) == 1:
             context.placeholder = found[0]
         return list(map(_build_unique_identifier_item, found))
 
     async def _iter_objects_that_may_match(
-        self, caller: KmipCaller, search: LocateQuery
-    ) -> AsyncIterator[ManagedObject]:
-        """Yield the objects that may match. If the search has a name or an ID, look that up instead of listing all."""
+        self, caller: KmipCaller, search: LocateQuery, after: str
+    ) -> AsyncIterator[tuple[str, ManagedObject]]:
+        """Yield the objects that may match, with their key IDs. A listing begins after the key ID ``after``."""
         if search.limit == 0:
             return
         name, identifier = search.unique_name, search.identifier
-        if name is not None or identifier is not None:
+        if not search.is_listing:
             stored = await (
                 self._store.find(caller, name) if name is not None else self._find(caller, identifier or "")
             )
             if stored is not None:
-                yield self._decode(stored)
+                yield stored.key_id, self._decode(stored)
             return
-        async for listed in self._store.list_objects(caller):
+        async for listed in self._store.list_objects(caller, after):
             await asyncio.sleep(0)  # a page of large objects takes long to decode and match, and others are waiting
             with suppress(FormatError):  # an operator may have stored anything, which must not hide the other objects
-                yield self._decode(listed)
+                yield listed.key_id, self._decode(listed)
 
     async def _find(self, caller: KmipCaller, identifier: str) -> KmipObject | None:
         try:
@@ -161,8 +168,8 @@ class KmipOperations:
             return None
 
     async def _get(self, context: BatchContext, payload: Item) -> Fields:
-        # Key Wrap Type makes no difference, because no object is stored wrapped.
-        identifier = context.read_identifier(payload, Tag.KEY_FORMAT_TYPE, Tag.KEY_WRAP_TYPE)
+        # The last two make no difference, because no object is stored wrapped or is an elliptic curve key.
+        identifier = context.read_identifier(payload, Tag.KEY_FORMAT_TYPE, Tag.KEY_WRAP_TYPE, Tag.KEY_COMPRESSION_TYPE)
         found, value = await self._read_object_and_key_material(context.caller, identifier)
         found.require_readable()
         block = found.description.block
@@ -249,6 +256,7 @@ class KmipOperations:
         identifier = context.read_identifier(payload)
         self._decode(await self._store.describe(context.caller, identifier)).require_destroyable()
         await self._store.destroy(context.caller, identifier)
+        self._cursors.forget(context.caller.client)
         return (_build_unique_identifier_item(identifier),)
 
     async def _query(self, context: BatchContext, payload: Item) -> Fields:
@@ -295,6 +303,7 @@ class KmipOperations:
                     raise
                 await asyncio.sleep(attempt * _RETRY_BACKOFF_INCREMENT_SECONDS)
             else:
+                self._cursors.forget(caller.client)
                 return result
         raise KmipError(Reason.GENERAL_FAILURE, "Too many concurrent requests are changing this object.")
 

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -12,23 +12,27 @@ import msgspec
 
 from keystead.core import metrics
 from keystead.core.kmip import messages, ttlv
-from keystead.errors import KmipError
+from keystead.errors import KmipError, ServiceError
 from keystead.primitives.digest import sha256
 from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.object_store import KmipCaller
+from keystead.services.kmip.refusal_log import RefusalLog
 from keystead.transport.acceptor import Acceptor
 
 _DRAIN_TIMEOUT_SECONDS: Final = 15.0
 """Time for requests in flight to finish when the server stops."""
 _CLOSE_TIMEOUT_SECONDS: Final = 2.0
 """Time for a client to acknowledge the TLS shutdown. Idle clients do not read, so they never acknowledge it."""
+_IDENTIFY_TIMEOUT_SECONDS: Final = 1.0
 
 
 class ConnectionLimits(msgspec.Struct, frozen=True):
     """Bounds on the memory and the time that clients can occupy."""
 
     max_connections: int = 1_024
-    max_connections_per_certificate: int = 256
+    """At this limit, a new connection replaces an idle one of the client that has the most."""
+    max_connections_per_client: int = 256
+    """At this limit, a new connection replaces one of the same client's idle connections."""
     max_handshakes: int = 256
     """At this limit, a new handshake aborts the oldest one in progress."""
     handshake_timeout_seconds: float = 10.0
@@ -38,15 +42,29 @@ class ConnectionLimits(msgspec.Struct, frozen=True):
 
 
 DEFAULT_LIMITS: Final = ConnectionLimits()
+_UNKNOWN_CERTIFICATE_REASON: Final = "the certificate is not registered, has expired or was revoked"
+_RSA_HINT: Final = "If the client supports only RSA, run keystead kmip add-rsa-certificate"
+_HINT_BY_TLS_ERROR: Final = {
+    "NO_SHARED_CIPHER": _RSA_HINT,
+    "NO_SHARED_SIGNATURE_ALGORITHMS": _RSA_HINT,
+    "NO_SUITABLE_SIGNATURE_ALGORITHM": _RSA_HINT,
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "Give the client its certificate and key",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "Check the client's copy of ca.pem, and the name by which it connects",
+    "TLSV1_ALERT_UNKNOWN_CA": "Give the client the server's certificate, ca.pem",
+    "UNSUPPORTED_PROTOCOL": "The client must use TLS 1.2 or newer",
+}
 
 
 class Application(Protocol):
     """Answers the messages of a server."""
 
+    async def identify(self, caller: KmipCaller) -> str:
+        """Return the ARN of a client's user; raises ServiceError."""
+
     async def respond(self, caller: KmipCaller, data: bytes) -> bytes:
         """Return the response to a complete message."""
 
-    def reject(self, error: KmipError) -> bytes:
+    def reject(self, caller: KmipCaller, error: KmipError) -> bytes:
         """Return the response to a message whose header is invalid, and whose body is therefore not read."""
 
 
@@ -64,17 +82,15 @@ class KmipServer:
         self,
         application: Application,
         trust: TrustedClientCertificates,
-        report_rejection: Callable[[str], None],
+        refusals: RefusalLog,
         limits: ConnectionLimits = DEFAULT_LIMITS,
     ) -> None:
-        """``report_rejection`` gets the reason for each connection that is refused."""
         self._application = application
         self._trust = trust
-        self._report_rejection = report_rejection
+        self._refusals = refusals
         self._limits = limits
         self._connections: dict[_Connection, asyncio.Task[object] | None] = {}
-        self._connection_counts: Counter[bytes] = Counter()
-        """Open connections, by the fingerprint of their certificate."""
+        """The open connections, least recently used first."""
         self._stopping = asyncio.Event()
 
     def stop(self) -> None:
@@ -109,27 +125,28 @@ class KmipServer:
         if tasks := [task for task in self._connections.values() if task is not None]:
             await asyncio.wait(tasks, timeout=_DRAIN_TIMEOUT_SECONDS)
 
-    def _report_tls_error(self, error: ssl.SSLError) -> None:
+    def _report_tls_error(self, address: str, error: ssl.SSLError) -> None:
         if isinstance(error, ssl.SSLCertVerificationError):
-            self._report_rejection(f"the certificate is not registered or not usable: {error.verify_message}")
+            self._refusals.report(address, "", f"{_UNKNOWN_CERTIFICATE_REASON} ({error.verify_message})")
         elif not isinstance(error, ssl.SSLEOFError):  # some clients test a server by connecting and closing
-            self._report_rejection(f"the TLS handshake failed: {error.reason}")
+            hint = _HINT_BY_TLS_ERROR.get(error.reason, "Check the client's TLS settings")
+            self._refusals.report(address, "", f"the TLS handshake failed: {error.reason}. {hint}")
 
-    def _close_idle_connection(self) -> bool:
+    def _close_idle_connection(self, client: str | None = None) -> bool:
+        """Close the least recently used idle connection, of this client or of any; return whether there was one."""
         for connection in self._connections:
-            if connection.is_idle and not connection.writer.is_closing():
+            if connection.is_idle and not connection.writer.is_closing() and client in {None, connection.caller.client}:
                 connection.writer.transport.abort()
                 return True
         return False
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        caller = self._admit(writer)
-        if caller is None:
+        caller = await self._identify(writer)
+        if caller is None or self._stopping.is_set() or not self._make_room(caller):
             writer.transport.abort()
             return
         connection = _Connection(caller, writer)
         self._connections[connection] = asyncio.current_task()
-        self._connection_counts[caller.fingerprint] += 1
         try:
             with suppress(OSError, asyncio.IncompleteReadError):  # the client has gone, or a timeout has passed
                 await self._serve_requests(connection, reader)
@@ -139,26 +156,40 @@ class KmipServer:
         finally:
             writer.transport.abort()
             del self._connections[connection]
-            self._connection_counts -= Counter((caller.fingerprint,))
 
-    def _admit(self, writer: asyncio.StreamWriter) -> KmipCaller | None:
+    async def _identify(self, writer: asyncio.StreamWriter) -> KmipCaller | None:
         """Identify the client of a new connection; return None if the connection must be closed instead."""
         tls, peer = writer.get_extra_info("ssl_object"), writer.get_extra_info("peername")
         certificate = None if tls is None else tls.getpeercert(binary_form=True)
-        if certificate is None or peer is None or self._stopping.is_set():
+        if certificate is None or peer is None:
             return None
-        fingerprint = sha256(certificate)
+        caller = KmipCaller(sha256(certificate), peer[0])
         # TLS also accepts certificates that a registered certificate has signed, so a client could issue new identities
         # to itself. Require an exact match.
-        if fingerprint not in self._trust.fingerprints:
-            self._report_rejection("the certificate is not registered")
-        elif len(self._connections) >= self._limits.max_connections:
-            self._report_rejection(f"the service has {len(self._connections)} connections, which is the limit")
-        elif self._connection_counts[fingerprint] >= self._limits.max_connections_per_certificate:
-            self._report_rejection(f"the certificate {fingerprint.hex()} has reached its limit of connections")
+        if caller.fingerprint not in self._trust.fingerprints:
+            self._refusals.report(caller.source, "", f"{_UNKNOWN_CERTIFICATE_REASON} ({caller.fingerprint.hex()})")
+            return None
+        client = caller.fingerprint.hex()
+        with suppress(ServiceError, TimeoutError):  # its requests then wait, or fail with a proper KMIP error
+            async with asyncio.timeout(_IDENTIFY_TIMEOUT_SECONDS):
+                client = await self._application.identify(caller)
+        return msgspec.structs.replace(caller, client=client)
+
+    def _make_room(self, caller: KmipCaller) -> bool:
+        """Return whether the limits allow a new connection, after closing an idle one if necessary."""
+        counts = Counter(other.caller.client for other in self._connections if not other.writer.is_closing())
+        if counts[caller.client] >= self._limits.max_connections_per_client:
+            problem = f"the client has {counts[caller.client]} busy connections: raise max_connections_per_client"
+            donors = [caller.client]
+        elif counts.total() >= self._limits.max_connections:
+            problem = f"the service has {counts.total()} connections, which is the limit"
+            donors = [client for client, count in counts.most_common() if count >= counts[caller.client]]
         else:
-            return KmipCaller(fingerprint, peer[0])
-        return None
+            return True
+        if any(self._close_idle_connection(client) for client in donors):
+            return True
+        self._refusals.report(caller.source, caller.client, problem)
+        return False
 
     async def _serve_requests(self, connection: _Connection, reader: asyncio.StreamReader) -> None:
         """Serve a connection's requests one at a time, until the connection must be closed."""
@@ -169,13 +200,14 @@ class KmipServer:
             try:
                 length = messages.read_request_length(header)
             except KmipError as error:  # nothing tells where the next message starts
-                connection.writer.write(self._application.reject(error))
+                connection.writer.write(self._application.reject(connection.caller, error))
                 return
             async with asyncio.timeout(self._limits.transfer_timeout_seconds):
                 data = header + await reader.readexactly(length)
             if connection.writer.is_closing():  # the client could not learn the result
                 return
             connection.is_idle = False
+            self._connections[connection] = self._connections.pop(connection)
             response = await self._application.respond(connection.caller, data)
             if connection.writer.is_closing():
                 return

@@ -478,7 +478,7 @@ def test_a_change_that_loses_a_race_is_applied_to_the_winner(client):
 
     store.update = lose_race
     responding = client.service.application.respond(
-        None, kmip.encode_request(make_batch_item(Operation.ADD_ATTRIBUTE, KEY, make_attribute("x-loser", "b")))
+        CALLER, kmip.encode_request(make_batch_item(Operation.ADD_ATTRIBUTE, KEY, make_attribute("x-loser", "b")))
     )
     for _ in responding.__await__():
         pass
@@ -503,6 +503,25 @@ def test_a_tag_must_have_the_length_that_the_parameters_state(client):
     parameters = make_cipher_parameters(CipherMode.GCM, None, ttlv.build_integer_item(Tag.TAG_LENGTH, 16))
     request = make_batch_item(Operation.DECRYPT, KEY, parameters, encrypted.require(Tag.DATA), IV, truncated)
     assert client.call_for_result_reason(request) == Reason.CRYPTOGRAPHIC_FAILURE
+
+
+def test_optional_fields_that_change_nothing_are_accepted(client):
+    fresh = Attribute("Fresh", ttlv.build_boolean_item(Tag.ATTRIBUTE_VALUE, value=True)).to_item()
+    key = client.store(kmip.make_create_item(fresh))
+    assert client.apply(Operation.GET, key, ttlv.build_enumeration_item(Tag.KEY_COMPRESSION_TYPE, 1))
+    whole = [ttlv.build_boolean_item(tag, value=True) for tag in (Tag.INIT_INDICATOR, Tag.FINAL_INDICATOR)]
+    assert client.apply(Operation.ENCRYPT, key, ECB, BLOCK, *whole) == client.apply(Operation.ENCRYPT, key, ECB, BLOCK)
+    batch = make_batch_item(Operation.GET, KEY), make_batch_item(Operation.ACTIVATE, KEY)
+    assert [result.reason for result in client.send(*batch, header=make_error_continuation_option(3))] == [None, None]
+
+
+def test_a_generated_iv_has_the_requested_length(client):
+    def encrypt(bits):
+        fields = ttlv.build_boolean_item(Tag.RANDOM_IV, value=True), ttlv.build_integer_item(Tag.IV_LENGTH, bits)
+        return make_batch_item(Operation.ENCRYPT, KEY, make_cipher_parameters(CipherMode.GCM, None, *fields), BLOCK)
+
+    assert len(client.call(encrypt(128)).require(Tag.IV_COUNTER_NONCE).as_bytes()) == 16
+    assert client.call_for_result_reason(encrypt(100)) == Reason.INVALID_FIELD
 
 
 def test_a_password_is_no_encryption_key(client):

@@ -7,7 +7,7 @@ import ssl
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from queue import SimpleQueue
-from threading import Thread
+from threading import Event, Thread
 from types import SimpleNamespace
 from typing import NamedTuple
 
@@ -58,7 +58,9 @@ class Listener:
         self.trust = TrustedClientCertificates(
             self.list_certificates, partial(load_tls_context, str(self.authority), str(key))
         )
-        self.server = KmipServer(MemoryKmipService().application, self.trust, self.rejections.put, limits)
+        self.service = MemoryKmipService()
+        refusals = SimpleNamespace(report=lambda *fields: self.rejections.put(" ".join(fields)))
+        self.server = KmipServer(self.service.application, self.trust, refusals, limits)
 
     async def run(self):
         refreshing = asyncio.create_task(self.trust.run(self.server.close_revoked_connections, lambda _: None))
@@ -125,7 +127,9 @@ def test_certificates_are_matched_exactly_and_never_by_subject_or_issuer(listene
         assert is_served(listener.write_files(*chain))
     for chain in ([issue("same")], [issue("leaf", foreign), foreign], [foreign], [issue("child", own)]):
         assert not is_served(listener.write_files(*chain))
-        assert "not registered" in listener.rejections.get(timeout=TIMEOUT_SECONDS)
+        assert listener.rejections.get(timeout=TIMEOUT_SECONDS).startswith(
+            "127.0.0.1  the certificate is not registered"
+        )
 
 
 def test_a_registered_certificate_outlives_the_issuer_that_its_client_sends_along(listener):
@@ -219,13 +223,47 @@ def test_messages_may_be_split_pipelined_and_invalid(listener):
     assert [kmip.decode_response(data)[1][0].reason for data in responses] == [Reason.INVALID_MESSAGE, None, None]
 
 
-def test_connections_are_limited_for_each_certificate_and_in_total(tmp_path):
-    with run_listener(tmp_path, max_connections=2, max_connections_per_certificate=1) as listener, ExitStack() as stack:
-        for problem in ("its limit of connections", "has 2 connections"):
-            files = listener.add_client()
-            stack.enter_context(KmipClient(files)).call(QUERY)
-            assert not is_served(files)
-            assert problem in listener.rejections.get(timeout=TIMEOUT_SECONDS)
+def connect_as(listener, stack, name):
+    """Connect with a new certificate of the client ``name``."""
+    files = listener.add_client()
+    listener.service.store.clients[listener.registered[-1].certificate.fingerprint(hashes.SHA256())] = name
+    client = stack.enter_context(KmipClient(files))
+    client.call(QUERY)
+    return client
+
+
+@pytest.mark.parametrize("limits", [{"max_connections": 3}, {"max_connections_per_client": 2}])
+def test_a_client_at_a_limit_loses_its_own_least_recently_used_connection(tmp_path, limits):
+    with run_listener(tmp_path, **limits) as listener, ExitStack() as stack:
+        other, first, second = (connect_as(listener, stack, name) for name in ("ceph", "nas", "nas"))
+        first.call(QUERY)
+        connect_as(listener, stack, "nas")
+        wait_until_closed(second.socket)
+        first.call(QUERY)
+        other.call(QUERY)
+
+
+def test_a_full_service_makes_room_for_another_client(tmp_path):
+    with run_listener(tmp_path, max_connections=3) as listener, ExitStack() as stack:
+        _, first, *_ = (connect_as(listener, stack, name) for name in ("ceph", "nas", "nas", "mysql"))
+        wait_until_closed(first.socket)
+
+
+def test_a_client_whose_connections_are_all_busy_is_refused_and_logged(tmp_path):
+    started, may_finish = Event(), Event()
+
+    async def hold(_caller):
+        started.set()
+        await asyncio.to_thread(may_finish.wait)
+
+    with run_listener(tmp_path, max_connections_per_client=1) as listener, ExitStack() as stack:
+        stack.callback(may_finish.set)
+        busy = connect_as(listener, stack, "nas")
+        listener.service.store.authenticate = hold
+        busy.socket.sendall(kmip.encode_request(QUERY))
+        assert started.wait(TIMEOUT_SECONDS)
+        assert not is_served(listener.write_files(listener.registered[-1]))
+        assert listener.rejections.get(timeout=TIMEOUT_SECONDS).startswith("127.0.0.1 nas the client has 1 busy")
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ from keystead.services.kmip.object_store import (
     KmipObjectStore,
 )
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
+from tests.simulators.kmip_objects import make_unreachable_limit
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 from tests.simulators.operations import OTHER_ACCOUNT, expect_service_error
@@ -97,7 +98,14 @@ class Installation:
         self.executor = RequestExecutor(
             KeyRecordLoader(self.repository, cache), cache, KeyStoreRelay(this, this), this, self.admission, randomness
         )
-        self.store = KmipObjectStore(this, self.executor, REGION, dict.fromkeys(REQUEST_QUOTAS, float("inf")), clock)
+        self.store = KmipObjectStore(
+            this,
+            self.executor,
+            REGION,
+            dict.fromkeys(REQUEST_QUOTAS, float("inf")),
+            clock,
+            make_unreachable_limit(clock),
+        )
 
     async def authenticate(self, request: KmipRequest) -> AuthenticatedRequest:
         """Return a proof for the user of the certificate."""

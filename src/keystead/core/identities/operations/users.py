@@ -22,6 +22,7 @@ from keystead.core.identities.operations.users_and_roles import (
 )
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.session import format_iso_time
+from keystead.core.keys.kmip import KMIP_POLICY_NAME
 from keystead.core.protocols.aws_query import iam_shapes
 from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
@@ -81,10 +82,14 @@ def _update_user(context: IamRequestContext, request: iam_shapes.UpdateUserReque
     arn = format_iam_arn(user.account, USER_KIND.resource_type, request.new_path or get_arn_path(user.arn), name)
     context.authorize("iam:UpdateUser", arn, build_resource_conditions(user))
     require_unused_name(USER_KIND, context, name, renamed=user)
-    if user.certificates and name != user.name[2]:
-        # KMIP objects are owned by user name. A renamed user would lose its objects, and could get those of a deleted
-        # user with the new name.
-        raise ServiceError("ValidationError", "A user with KMIP client certificates cannot be renamed.")
+    # KMIP objects are owned by user name, so a renamed user would lose them. A client whose certificates were all
+    # revoked still has its objects, and is recognized by its policy.
+    if name != user.name[2] and (user.certificates or KMIP_POLICY_NAME in user.policy_names):
+        raise ServiceError(
+            "ValidationError",
+            "A KMIP client cannot be renamed, because its objects belong to its name. If it has no objects, revoke its "
+            f"certificates and delete its policy {KMIP_POLICY_NAME} first.",
+        )
     return IamResult(updated_store=replace_identity(context.store, user, replace(user, arn=arn)))
 
 

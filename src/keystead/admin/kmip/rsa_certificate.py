@@ -1,0 +1,52 @@
+"""``keystead kmip add-rsa-certificate``: a second server certificate, for clients that cannot use ECDSA."""
+
+from pathlib import Path
+
+from keystead.admin.domain import files
+from keystead.admin.kmip.server import describe_server
+from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.host import service_names
+from keystead.host.config import production, schema
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.service_user import act_as_owner
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives.certificates import create_self_signed, extract_certificates, has_rsa_key, read_subject_names
+from keystead.services.kmip.rsa_certificate import locate_rsa_certificate
+
+
+def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
+    """Give the service a self-signed RSA certificate unless it has one, and print it; raises OperatorError."""
+    server = describe_server(data)
+    if server.host is None:
+        raise NotFoundError("there is no KMIP service whose certificate can be read here", "run this on its host")
+    if has_rsa_key(server.certificate):
+        raise ForbiddenError("the KMIP service's certificate is for an RSA key already", "give clients their ca.pem")
+    certificate = read_rsa_certificate(data)
+    if not certificate:
+        names = read_subject_names(server.certificate) or (server.host,)
+        certificate, key = create_self_signed(names, HostClock().now(), uses_rsa=True)
+        path = _locate_file(data)
+        with act_as_owner(path.parent):
+            files.write_secret(path, certificate + key)
+    if as_json:
+        print_json({"certificate": certificate.decode()})
+    else:
+        print_lines(*certificate.decode().splitlines())
+    print_message("clients that support only RSA must trust this certificate; all others keep getting the first one")
+    return ExitStatus.DONE
+
+
+def read_rsa_certificate(data: Path) -> bytes:
+    """Return the second certificate of a host that has a KMIP service, PEM; empty if there is none to read."""
+    try:
+        return extract_certificates(_locate_file(data).read_bytes())
+    except (OSError, FormatError):
+        return b""
+
+
+def _locate_file(data: Path) -> Path:
+    directory = production.find_configuration_directory(data) or data / RUN_DIRECTORY
+    configuration = load(directory / f"{service_names.KMIP_SERVICE}.toml", schema.KmipConfiguration)
+    return data / locate_rsa_certificate(configuration.operator_key)
