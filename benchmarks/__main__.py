@@ -10,6 +10,7 @@ from benchmarks.report import Figure, Options, format_json, format_table
 BENCHMARK_NAMES: Final = (
     "path",
     "connections",
+    "workloads",
     "batches",
     "cores",
     "stages",
@@ -43,7 +44,7 @@ def main() -> None:
         "--keys",
         type=int,
         default=100_000,
-        help="keys for memory, rotation, database, scale, console and kmip (default: 100000)",
+        help="keys for memory, rotation, database, scale, console, kmip and workloads (default: 100000)",
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()

@@ -53,13 +53,22 @@ def apply_load(
     ``threads`` of the client share the connections. Raises RuntimeError if any request failed, because the speed of
     errors is irrelevant.
     """
+    options = ["-t", str(threads), "-c", str(connections), "-d", f"{max(1, round(seconds))}s", "-s", str(SCRIPT)]
+    return _run_wrk(f"{'https' if tls else 'http'}://127.0.0.1:{port}/", options, requests)
+
+
+def send_each_once(port: int, requests: Sequence[bytes]) -> LoadResult:
+    """Like ``apply_load``, but end before a request would be repeated. The result has no latencies."""
+    options = ["-t", "1", "-c", str(CONNECTION_COUNT), "-d", "5m", "-s", str(SCRIPT)]
+    return _run_wrk(f"http://127.0.0.1:{port}/", options, requests, "once")
+
+
+def _run_wrk(url: str, options: Sequence[str], requests: Sequence[bytes], mode: str = "repeat") -> LoadResult:
     with TemporaryDirectory() as folder:
         file = Path(folder) / "requests"
         file.write_bytes(b"".join(b"%d\n%b" % (len(request), request) for request in requests))
-        duration = f"{max(1, round(seconds))}s"
-        command = ["wrk", "-t", str(threads), "-c", str(connections), "-d", duration, "-s", str(SCRIPT)]
         ended = subprocess.run(
-            [*command, f"{'https' if tls else 'http'}://127.0.0.1:{port}/", "--", str(file)],
+            ["wrk", *options, url, "--", str(file), mode],
             capture_output=True,
             text=True,
             check=True,

@@ -6,27 +6,29 @@ from typing import Final
 import psutil
 
 from benchmarks.client import send_requests
-from benchmarks.load import apply_load
 from benchmarks.report import Figure, Options
 from benchmarks.service import find_processes, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
 
 _MIB: Final = 1024 * 1024
 _KEYS_PER_BATCH: Final = 10_000
-_USED_KEY_COUNT: Final = 10_000
-"""Keys that are used before memory is measured: more than a front end caches."""
 GOALS: Final = {"module 1": "under 80 MiB", "module 2": "under 80 MiB", "front end": "under 150 MiB"}
 
 
 def measure(options: Options) -> list[Figure]:
-    """Return the resident memory of each process, with all keys created over the API and many of them in use."""
+    """Return the resident memory of each process with a tenth of the keys and with all, each of which has been used."""
     with run_temporary_keystead() as service:
-        request_signer = make_root_signer(service)
-        empty = _measure_resident_memory(find_processes(service), "no keys", {})
-        keys, _ = create_many_keys(request_signer, options.keys)
-        bodies = [{"KeyId": key, "Plaintext": "a2V5c3RlYWQ="} for key in keys[:: max(1, len(keys) // _USED_KEY_COUNT)]]
-        apply_load(request_signer.port, request_signer.sign_requests("Encrypt", bodies), options.seconds)
-        return empty + _measure_resident_memory(find_processes(service), f"{len(keys):,} keys", GOALS)
+        signer = make_root_signer(service)
+        figures = _measure_resident_memory(find_processes(service), "no keys", {})
+        stored = 0
+        for total in (options.keys // 10, options.keys):
+            keys, _ = create_many_keys(signer, total - stored)
+            stored = total
+            for start in range(0, len(keys), _KEYS_PER_BATCH):
+                bodies = [{"KeyId": key, "Plaintext": "a2V5c3RlYWQ="} for key in keys[start : start + _KEYS_PER_BATCH]]
+                send_requests(signer.port, signer.sign_requests("Encrypt", bodies))
+            figures += _measure_resident_memory(find_processes(service), f"{total:,} keys", GOALS)
+        return figures
 
 
 def create_many_keys(request_signer: Signer, number: int) -> tuple[list[str], float]:

@@ -44,7 +44,7 @@ def run_server(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psut
             try:
                 wait_for_port(port)
                 for path, body in (("sys/mounts/transit", {"type": "transit"}), (f"transit/keys/{KEY}", {})):
-                    _post(port, path, body, tls=tls)
+                    post(port, path, body, tls=tls)
                 yield port, psutil.Process(process.pid)
             finally:
                 process.terminate()
@@ -63,7 +63,7 @@ def build_request(port: int, path: str, body: Mapping[str, Any]) -> bytes:
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + content
 
 
-def _post(port: int, path: str, body: Mapping[str, Any], *, tls: bool) -> None:
+def post(port: int, path: str, body: Mapping[str, Any], *, tls: bool = False) -> None:
     """Send one request; raises RuntimeError if it fails."""
     connection = HTTPConnection("127.0.0.1", port, timeout=10)
     if tls:

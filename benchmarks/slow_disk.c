@@ -1,0 +1,27 @@
+/* Preloaded into a process, makes each of its disk syncs take DELAY_MICROSECONDS longer, as a network volume does. */
+
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+static long sync_slowly(long call, int file) {
+    usleep(DELAY_MICROSECONDS);
+    return syscall(call, file);
+}
+
+int fsync(int file) {
+    return sync_slowly(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+    return sync_slowly(SYS_fdatasync, file);
+}
+
+/* Modules open their audit trails with O_DSYNC, which makes each write a sync. */
+ssize_t pwrite64(int file, const void *content, size_t size, off64_t offset) {
+    if (fcntl(file, F_GETFL) & O_DSYNC) {
+        usleep(DELAY_MICROSECONDS);
+    }
+    return syscall(SYS_pwrite64, file, content, size, offset);
+}
