@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.format_level import RANDOM_BYTES_IN_CONNECTION_NONCE, build_nonce_with_format_level
+from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.services.security_module.requests import new_material
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -89,9 +90,21 @@ def test_a_front_end_of_an_earlier_version_is_not_asked_for_a_confirmation(front
 
 
 def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
-    monkeypatch.setattr(new_material, "MAX_CACHED_COMMIT_CONFIRMATIONS", 2)
+    monkeypatch.setattr(new_material, "CONFIRMATION_BUCKETS", 1)
+    monkeypatch.setattr(new_material, "MAX_CONFIRMATIONS_PER_BUCKET", 2)
     keys = [create_confirmed_key(front_end) for _ in range(3)]
     assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_ERROR_CODE, "", ""]
+
+
+def test_a_bulk_import_of_an_accounts_whole_quota_keeps_all_confirmations(front_end):
+    key = front_end.domain.hosts[0].module.vault.open_record(front_end.records[front_end.create()])
+    now = key.metadata.created
+    keys = [replace(key, metadata=replace(key.metadata, key_id=str(number))) for number in range(MAX_KEYS_PER_ACCOUNT)]
+    tracker = new_material.KeyMaterialCommitTracker()
+    for imported in keys:
+        tracker.mark_material_committed(imported.metadata, now)
+    assert not any(tracker.must_wait_for_commit("Encrypt", imported, now) for imported in keys)
+    assert tracker.must_wait_for_commit("Encrypt", key, now)
 
 
 def test_a_new_public_key_is_returned_only_after_its_confirmation(front_end):

@@ -5,21 +5,25 @@ change. If the change was a key rotation, everything that had been encrypted und
 ``spec/module-session.md``, section 5.
 """
 
-from collections import OrderedDict
 from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.protocols.aws_json.extension import DECRYPT_BATCH_OPERATION
-from keystead.identifiers import KeyId
+from keystead.primitives.digest import sha256
 
 UNCOMMITTED_CHANGE_WINDOW_MS: Final = 15 * 60_000
 """How long after a change a front end may still read it from a database server that never commits it.
 
 A primary that is cut off from its standbys shows such changes until it is demoted, and then as a standby.
 """
-MAX_CACHED_COMMIT_CONFIRMATIONS: Final = 16_384
-"""Beyond this number of keys, the oldest confirmation is evicted. A front end then has to repeat it."""
+CONFIRMATION_BUCKETS: Final = 16_384
+MAX_CONFIRMATIONS_PER_BUCKET: Final = 32
+"""A full bucket evicts its oldest confirmation, which a front end then has to repeat.
+
+Together the buckets hold half a million confirmations in 10 MiB, so that a bulk import does not evict its own.
+"""
+_FINGERPRINT_BYTES: Final = 16
 _DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset(
     {"Decapsulate", "Decrypt", DECRYPT_BATCH_OPERATION, "Verify", "VerifyMac"}
 )
@@ -31,19 +35,16 @@ class KeyMaterialCommitTracker:
 
     def __init__(self) -> None:
         """Start with nothing confirmed."""
-        self._confirmed: OrderedDict[KeyId, bytes] = OrderedDict()
-        """The ID of each key's confirmed material.
-
-        A version number would not do: after a failover, the same number can belong to different material.
-        """
+        self._buckets: dict[int, bytes] = {}
+        """Each bucket holds the concatenated fingerprints of confirmed material, newest first."""
 
     def mark_material_committed(self, metadata: KeyMetadata, now: int) -> None:
         """Record that a key's newest material is stored durably."""
         if _has_new_material(metadata, now):
-            self._confirmed[metadata.key_id] = metadata.versions[-1].material_id
-            self._confirmed.move_to_end(metadata.key_id)
-            if len(self._confirmed) > MAX_CACHED_COMMIT_CONFIRMATIONS:
-                self._confirmed.popitem(last=False)
+            index, fingerprint = _compute_bucket_and_fingerprint(metadata)
+            bucket = self._buckets.get(index, b"")
+            if fingerprint not in bucket:
+                self._buckets[index] = (fingerprint + bucket)[: MAX_CONFIRMATIONS_PER_BUCKET * _FINGERPRINT_BYTES]
 
     def must_wait_for_commit(self, operation: str, key: VerifiedKeyRecord, now: int) -> bool:
         """Whether an operation must wait for a front end to confirm that the key's new material is committed.
@@ -53,9 +54,19 @@ class KeyMaterialCommitTracker:
         metadata = key.metadata
         if not _has_new_material(metadata, now) or operation in _DECRYPT_AND_VERIFY_OPERATIONS:
             return False
-        newest = metadata.versions[-1]
-        uses_material = newest.number in key.tokens or operation == "GetPublicKey"
-        return uses_material and self._confirmed.get(metadata.key_id) != newest.material_id
+        if metadata.versions[-1].number not in key.tokens and operation != "GetPublicKey":
+            return False
+        index, fingerprint = _compute_bucket_and_fingerprint(metadata)
+        return fingerprint not in self._buckets.get(index, b"")
+
+
+def _compute_bucket_and_fingerprint(metadata: KeyMetadata) -> tuple[int, bytes]:
+    """Hash the key's ID and the ID of its newest material.
+
+    A version number would not do: after a failover, the same number can belong to different material.
+    """
+    digest = sha256(metadata.key_id.encode(), b"/", metadata.versions[-1].material_id)
+    return int.from_bytes(digest[-4:], "big") % CONFIRMATION_BUCKETS, digest[:_FINGERPRINT_BYTES]
 
 
 def _has_new_material(metadata: KeyMetadata, now: int) -> bool:
