@@ -58,6 +58,7 @@ from keystead.transport.http.server import HttpServer
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from keystead.transport.shared_memory.load_balancer import LoadBalancer, ProcessLoadTable
+from keystead.transport.shared_memory.request_activity import RequestActivity
 from keystead.transport.shared_memory.request_counts import SharedRequestCounts
 
 
@@ -70,6 +71,7 @@ class _SharedWorkerState(msgspec.Struct, frozen=True):
     counts: SharedRequestCounts
     """Request counts, because quotas apply to all processes together."""
     stamps: CacheVersionTable
+    activity: RequestActivity
     """Cache invalidation stamps for keys and aliases, so that a change takes effect in all processes at once."""
 
 
@@ -89,6 +91,7 @@ def serve(config: Path) -> int:
             ProcessLoadTable(count),
             SharedRequestCounts(),
             CacheVersionTable(SystemRandomness()),
+            RequestActivity(),
         )
     number = prefork.start_workers(count, "cryptography", configuration.monitoring)
     return _run_worker(config, configuration, number, shared)
@@ -167,7 +170,9 @@ class _FrontEnd:
             asyncio.run(require_readable_key_repository(region.repository))
         # A lone front end process picks its preferred module at random, so that many single-process pods spread their
         # load over the modules.
-        sharing = SINGLE_WORKER_SETTINGS if shared is None else WorkerProcessSettings(self._number - 1, shared.stamps)
+        sharing = SINGLE_WORKER_SETTINGS
+        if shared is not None:
+            sharing = WorkerProcessSettings(self._number - 1, shared.stamps, shared.activity)
         return [
             build_components_for_region(
                 region, domains, identity, network, self._clock, self._randomness, max_keys, sharing

@@ -16,6 +16,7 @@ from keystead.core.operations.lookup import (
     SearchPage,
 )
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
+from keystead.core.operations.slow_requests import is_slow_request
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.core.protocols.proof import read_unverified_claims
 from keystead.key_requests.admission import AdmittedRequest
@@ -194,6 +195,8 @@ def _attach_key_records_to_request(
 ) -> RequestWithKeyRecords:
     proof, body = admitted.authenticated.proof, admitted.body
     size = admitted.operation.size(admitted.request)
+    is_slow = is_slow_request(admitted.operation, admitted.request, max(size, len(keys)))
+    message = admitted.replication_message
     return RequestWithKeyRecords(
-        WorkItem(proof, body, keys, names, replication_message=admitted.replication_message, size=size), fresh
+        WorkItem(proof, body, keys, names, replication_message=message, size=size, is_slow=is_slow), fresh
     )

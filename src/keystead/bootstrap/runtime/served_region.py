@@ -31,6 +31,7 @@ from keystead.persistence.engine import (
 from keystead.transport.clients import key_store_client
 from keystead.transport.modules import module_pool, session_keeper
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
+from keystead.transport.shared_memory.request_activity import RequestActivity
 
 if TYPE_CHECKING:
     from keystead.persistence.standbys import PostgresqlStandbys
@@ -43,6 +44,8 @@ class WorkerProcessSettings(msgspec.Struct, frozen=True):
     """Index of the module that this process prefers; see ``ModulePool``."""
     stamps: CacheVersionTable | None = None
     """Cache invalidation stamps for ``RecordsCache``; None if no other process on the host serves the region."""
+    activity: RequestActivity | None = None
+    """Shared by the ``ModulePool`` of each worker; None if there is only one."""
 
 
 SINGLE_WORKER_SETTINGS: Final = WorkerProcessSettings()
@@ -125,6 +128,7 @@ def build_components_for_region(
         randomness,
         configuration.remote_modules,
         sharing.own_module,
+        sharing.activity,
     )
     raw_database = open_database(configuration.repository)
     database = measured.MeasuredDatabase(raw_database, region)

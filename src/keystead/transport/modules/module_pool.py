@@ -10,6 +10,9 @@ cannot keep up.
 Modules are ranked in three tiers: those on this host, those on other hosts, and those that were recently slow or
 unresponsive. A tier gets work only when the tier before it is unavailable or busy.
 
+Slow items, such as RSA signatures, have their own queue and frames, and are spread over all idle modules. While fast
+items arrive, the first half of this host's modules is reserved for those.
+
 If a module does not respond within a second, its items go to another one. This is safe because modules keep no
 per-customer state, and repositories accept a change only once. A host that vanishes does not close its connections, so
 idle modules on other hosts are probed continuously.
@@ -19,6 +22,7 @@ import asyncio
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from math import ceil
 from typing import Final
 
 import msgspec
@@ -46,6 +50,7 @@ from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_connection import ModuleConnection
 from keystead.transport.modules.session_keeper import OperatorIdentity, TrustedDomain
 from keystead.transport.replies import PendingReply
+from keystead.transport.shared_memory.request_activity import RequestActivity
 
 
 class PendingWorkItem(msgspec.Struct):
@@ -103,6 +108,8 @@ REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
 MIN_SLOW_MODULE_BACKOFF_SECONDS: Final = 2.0
 MAX_SLOW_MODULE_BACKOFF_SECONDS: Final = 64.0
 """A slow module is chosen last for a penalty period. The period doubles if the module is slow again soon after."""
+MAX_SLOW_ITEMS_PER_FRAME: Final = 16
+"""A frame of RSA-4096 signatures must return well within FRAME_TIMEOUT_SECONDS."""
 MAX_WORK_ITEM_ATTEMPTS: Final = 3
 """Limited so that an item that crashes modules cannot crash all of them."""
 MAX_FRAME_CONTENT_BYTES: Final = 8 * 1024 * 1024
@@ -125,7 +132,7 @@ class _SlowModulePenalty(msgspec.Struct, eq=False):
 class ModulePool(ConnectedModules):
     """Distributes items over the modules of one domain. Owned by the event loop that runs ``run``."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - the last three are optional
         self,
         network: Network,
         addresses: Sequence[str],
@@ -135,13 +142,17 @@ class ModulePool(ConnectedModules):
         randomness: Randomness,
         remote: Sequence[str] = (),
         local_index: int | None = None,
+        activity: RequestActivity | None = None,
     ) -> None:
         """Set up the pool; ``run`` connects. ``remote`` lists the addresses of modules on other hosts.
 
         ``local_index`` selects the preferred module on this host. If it is None, one is chosen at random.
+        ``activity`` is shared with the other processes of this service, if there are any.
         """
         super().__init__(network, (*addresses, *remote), identity, view, clock, randomness)
         self._waiting: deque[PendingWorkItem] = deque()
+        self._waiting_slow: deque[PendingWorkItem] = deque()
+        self._activity = activity or RequestActivity()
         self._busy: dict[ModuleConnection, None] = {}  # a dict, because a set would make simulations differ
         """Connections with a frame in flight. New items are held back and batched until such a frame returns."""
         self._watched: dict[ModuleConnection, None] = {}
@@ -154,6 +165,10 @@ class ModulePool(ConnectedModules):
         self._penalties: dict[ModuleClient, _SlowModulePenalty] = {}
         self._tiers: tuple[tuple[ModuleClient, ...], ...] = ()
         """The modules in the order in which they get work."""
+        self._unreserved: Sequence[ModuleClient] = ()
+        """The modules on this host that take slow items even while fast ones arrive."""
+        self._tiers_beside_slow_items: tuple[tuple[ModuleClient, ...], ...] = ()
+        """Like ``_tiers``, but with the unreserved modules last in their tier."""
         self._rank_modules()
         self._sweeps = 0
         self._is_flush_scheduled = False
@@ -178,7 +193,7 @@ class ModulePool(ConnectedModules):
     def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
         """Yield metrics about the region's modules and the batches of requests sent to them."""
         yield from super().collect_samples(region)
-        yield from self._batch_metrics.collect_samples(len(self._waiting), "modules", region)
+        yield from self._batch_metrics.collect_samples(len(self._waiting) + len(self._waiting_slow), "modules", region)
 
     async def has_responsive_module(self) -> bool:
         """Return whether any connected module responds."""
@@ -226,9 +241,9 @@ class ModulePool(ConnectedModules):
             if self._frame_timer is not None:
                 self._frame_timer.cancel()
                 self._frame_timer = None
-            for pending in self._waiting:
-                _fail_pending_request(pending, "this process is stopping")
-            self._waiting.clear()
+            for queue in (self._waiting, self._waiting_slow):
+                while queue:
+                    _fail_pending_request(queue.popleft(), "this process is stopping")
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
         """Replace the addresses of the security modules. Requests in flight to removed modules still complete."""
@@ -256,16 +271,14 @@ class ModulePool(ConnectedModules):
         many grants.
         """
         outcome: PendingReply[WorkItemResult] = PendingReply()
-        if not self._waiting:
+        if not self._waiting and not self._waiting_slow:
             self._waiting_since = asyncio.get_running_loop().time()
-        self._waiting.append(
-            PendingWorkItem(
-                item, digest or sha256(item.body), voucher, outcome, self._sweeps + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT
-            )
-        )
-        if not len(self._waiting) % MIN_REQUESTS_TO_SEND_IMMEDIATELY:
+        deadline_sweep = self._sweeps + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT
+        queue = self._waiting_slow if item.is_slow else self._waiting
+        queue.append(PendingWorkItem(item, digest or sha256(item.body), voucher, outcome, deadline_sweep))
+        if not len(queue) % MIN_REQUESTS_TO_SEND_IMMEDIATELY:
             self._flush()
-        elif not self._is_flush_scheduled and not self._busy:
+        elif not self._is_flush_scheduled and (item.is_slow or not self._busy):
             self._is_flush_scheduled = True
             asyncio.get_running_loop().call_soon(self._flush)
         if self._busy and self._frame_timer is None:
@@ -289,7 +302,9 @@ class ModulePool(ConnectedModules):
         Raises the last module's Refusal, or PeerUnavailable.
         """
         failure: KeysteadError = PeerUnavailable("no module is connected")
-        for module in [client for client in self._modules if client.connection is not None]:
+        connected = [client for client in self._modules if client.connection is not None]
+        # The unreserved modules come first, because a message from another region may need an RSA key validated.
+        for module in sorted(connected, key=self._is_reserved):
             try:
                 return await module.send_admin_request(request)
             except (PeerUnavailable, Refusal) as error:
@@ -308,7 +323,7 @@ class ModulePool(ConnectedModules):
             self._batch_metrics.count_completed_batch(len(batch), asyncio.get_running_loop().time() - sent_at)
         if not connection.in_flight:
             self._busy.pop(connection, None)
-        if self._waiting:
+        if self._waiting or self._waiting_slow:
             self._flush()
         for pending, outcome in zip(batch, decoded.outcomes, strict=True):
             pending.outcome.resolve(outcome)
@@ -323,7 +338,7 @@ class ModulePool(ConnectedModules):
         connection.in_flight.clear()
         for pending in reversed(unanswered):
             if pending.attempts < MAX_WORK_ITEM_ATTEMPTS:
-                self._waiting.appendleft(pending)
+                (self._waiting_slow if pending.item.is_slow else self._waiting).appendleft(pending)
             else:
                 _fail_pending_request(
                     pending, f"no outcome after {MAX_WORK_ITEM_ATTEMPTS} attempts; {connection.close_reason}"
@@ -337,9 +352,39 @@ class ModulePool(ConnectedModules):
 
     def _flush(self) -> None:
         self._is_flush_scheduled = False
+        if self._waiting_slow:
+            self._flush_slow_items()
         while self._waiting and (connection := self._choose_connection()) is not None:
-            self._send_batch(connection, self._take_batch())
+            self._send_batch(connection, self._waiting, MAX_ITEMS_PER_FRAME)
         self._is_frame_late = self._is_frame_late and bool(self._waiting)
+
+    def _flush_slow_items(self) -> None:
+        """Spread the slow items evenly over the idle modules that may take them."""
+        queue = self._waiting_slow
+        if not self._waiting and not self._activity.has_fast_requests(asyncio.get_running_loop().time()):
+            # The unreserved modules come first, so that a lone fast item finds a reserved one idle.
+            modules = [module for tier in self._tiers for module in sorted(tier, key=self._is_reserved)]
+        elif self._can_reserve_modules():
+            modules = list(self._unreserved)
+        else:
+            # Both kinds of items need the same modules. In one queue, neither can starve the other.
+            self._waiting.extend(queue)
+            queue.clear()
+            return
+        while queue and (idle := list(_iter_idle_connections(modules))):
+            self._send_batch(idle[0], queue, min(ceil(len(queue) / len(idle)), MAX_SLOW_ITEMS_PER_FRAME))
+
+    def _is_reserved(self, module: ModuleClient) -> bool:
+        return module not in self._unreserved
+
+    def _can_reserve_modules(self) -> bool:
+        """Whether this host has a working module for fast items, and another one for slow items."""
+        local = self._modules.current[: self._local_count]
+        reserved = [module for module in local if self._is_reserved(module) and not self._is_penalized(module)]
+        return any(map(_accepts_frames, reserved)) and any(map(_accepts_frames, self._unreserved))
+
+    def _is_penalized(self, module: ModuleClient) -> bool:
+        return module in self._penalties and not self._penalties[module].is_over
 
     def _choose_connection(self) -> ModuleConnection | None:
         """Return the connection for the next batch of requests.
@@ -348,8 +393,9 @@ class ModulePool(ConnectedModules):
         """
         waiting = len(self._waiting)
         may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_REQUESTS_FOR_SECOND_MODULE
-        for tier in self._tiers:
-            if may_use_idle and (connection := _find_idle_connection(tier)) is not None:
+        has_slow_items = self._activity.has_slow_requests(asyncio.get_running_loop().time())
+        for tier in self._tiers_beside_slow_items if has_slow_items else self._tiers:
+            if may_use_idle and (connection := next(_iter_idle_connections(tier), None)) is not None:
                 return connection
             if (
                 waiting >= MIN_REQUESTS_TO_SEND_IMMEDIATELY
@@ -368,12 +414,17 @@ class ModulePool(ConnectedModules):
             *_rotate_list_left(modules[:local_count], self._preferred_local_index),
             *_rotate_list_left(modules[local_count:], self._preferred_remote_index),
         ]
-        penalized = [module for module in ordered if module in self._penalties and not self._penalties[module].is_over]
+        penalized = [module for module in ordered if self._is_penalized(module)]
         tiers = [
             [module for module in ordered if module in group and module not in penalized]
             for group in (modules[:local_count], modules[local_count:])
         ]
         self._tiers = tuple([tuple(tier) for tier in (*tiers, penalized) if tier])
+        # All processes of a host reserve the same modules, whichever they prefer.
+        self._unreserved = _rotate_list_left(modules[ceil(local_count / 2) : local_count], self._preferred_local_index)
+        self._tiers_beside_slow_items = tuple(
+            [tuple(sorted(tier, key=self._is_reserved, reverse=True)) for tier in self._tiers]
+        )
 
     def _lower_module_priority(self, connection: ModuleConnection) -> None:
         """Lower a slow module's priority for a while, unless it is already lowered.
@@ -432,32 +483,28 @@ class ModulePool(ConnectedModules):
             self._is_frame_late = True
             self._flush()
 
-    def _take_batch(self) -> list[PendingWorkItem]:
-        """Remove the oldest entries from the queue, as many as fill one batch for a security module.
-
-        A batch is full at MAX_ITEMS_PER_FRAME requests. One queue entry can count as several requests.
-        """
-        waiting, taken, size = self._waiting, list[PendingWorkItem](), 0
-        while waiting and size < MAX_ITEMS_PER_FRAME:
-            taken.append(waiting.popleft())
-            size += taken[-1].item.size
-        return taken
-
-    def _send_batch(self, connection: ModuleConnection, batch: list[PendingWorkItem]) -> None:
+    def _send_batch(self, connection: ModuleConnection, queue: deque[PendingWorkItem], max_items: int) -> None:
+        """Send the oldest items of a queue in one frame."""
+        batch = _take_batch(queue, max_items)
         content, fitting = encode_frame(batch, TARGET_FRAME_CONTENT_BYTES)
         if fitting < len(batch):
-            self._waiting.extendleft(reversed(batch[fitting:]))
+            queue.extendleft(reversed(batch[fitting:]))
             batch = batch[:fitting]
         if len(content) > MAX_FRAME_CONTENT_BYTES and fitting == 1:
             batch[0].outcome.resolve(_make_too_large_error())
             return
         for pending in batch:
             pending.attempts += 1
-        self._busy[connection] = None
-        self._last_sent = asyncio.get_running_loop().time()
-        self._batch_metrics.count_sent_batch(self._last_sent - self._waiting_since)
-        self._waiting_since = self._last_sent  # of the items that are left
-        connection.send_frame(batch, content, self._last_sent)
+        now = asyncio.get_running_loop().time()
+        if queue is self._waiting:
+            self._busy[connection] = None
+            self._last_sent = now
+        else:
+            self._watched[connection] = None
+        self._activity.record_request(now, is_slow=batch[0].item.is_slow)
+        self._batch_metrics.count_sent_batch(now - self._waiting_since)
+        self._waiting_since = now  # of the items that are left
+        connection.send_frame(batch, content, now)
 
     def _enforce_timeouts(self) -> None:
         """Fail overdue requests, and close the connections to unresponsive modules."""
@@ -467,9 +514,12 @@ class ModulePool(ConnectedModules):
         for connection in self._busy | self._watched:
             for frame in connection.in_flight:
                 _fail_overdue_items(frame.batch, self._sweeps)
-        while self._waiting and self._waiting[0].deadline_sweep <= self._sweeps:
-            _fail_pending_request(self._waiting.popleft(), "no module answered in time")
-        is_needed = self._waiting or self._busy or self._watched
+        for queue in (self._waiting, self._waiting_slow):
+            while queue and queue[0].deadline_sweep <= self._sweeps:
+                _fail_pending_request(queue.popleft(), "no module answered in time")
+        if self._waiting_slow:
+            self._flush()  # the reservation may have ended
+        is_needed = self._waiting or self._waiting_slow or self._busy or self._watched
         self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts) if is_needed else None
 
     def _close_unresponsive(self, now: float) -> None:
@@ -481,8 +531,13 @@ class ModulePool(ConnectedModules):
         unresponsive = []
         for connection in self._busy | self._watched:
             waited = now - connection.in_flight[0].sent_at if connection.in_flight else 0.0
+            has_slow_items = _has_slow_items_in_flight(connection)
+            if has_slow_items:
+                self._activity.record_request(now, is_slow=True)
             if waited >= SLOW_RESPONSE_THRESHOLD_SECONDS:
-                self._lower_module_priority(connection)
+                # A slow item is no sign of a slow module.
+                if not has_slow_items or waited >= FRAME_TIMEOUT_SECONDS:
+                    self._lower_module_priority(connection)
                 self._busy.pop(connection, None)
                 self._watched[connection] = None
             elif not connection.in_flight:
@@ -509,8 +564,22 @@ def _rotate_list_left(modules: Sequence[ModuleClient], offset: int) -> Sequence[
     return (*modules[start:], *modules[:start])
 
 
-def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first connection that has no KMS requests in flight.
+def _take_batch(queue: deque[PendingWorkItem], max_items: int) -> list[PendingWorkItem]:
+    """Remove the oldest entries from a queue, up to ``max_items`` requests. One entry can count as several requests."""
+    taken: list[PendingWorkItem] = []
+    size = 0
+    while queue and size < max_items:
+        taken.append(queue.popleft())
+        size += taken[-1].item.size
+    return taken
+
+
+def _accepts_frames(module: ModuleClient) -> bool:
+    return module.connection is not None and module.connection.accepts_frames
+
+
+def _iter_idle_connections(modules: Sequence[ModuleClient]) -> Iterator[ModuleConnection]:
+    """Yield the connections that have no KMS requests in flight.
 
     Unanswered health probes and metadata broadcasts are ignored, unless they are overdue.
     """
@@ -519,8 +588,11 @@ def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection |
         if connection is not None and (
             connection.is_idle or (connection.accepts_frames and _has_only_recent_probes_in_flight(connection))
         ):
-            return connection
-    return None
+            yield connection
+
+
+def _has_slow_items_in_flight(connection: ModuleConnection) -> bool:
+    return any(frame.batch[0].item.is_slow for frame in connection.in_flight if frame.batch)
 
 
 def _has_only_recent_probes_in_flight(connection: ModuleConnection) -> bool:
@@ -532,7 +604,7 @@ def _has_only_recent_probes_in_flight(connection: ModuleConnection) -> bool:
 def _find_connection_with_spare_capacity(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
     """Return a connection that can take a second batch of requests before its first is answered; None if none can.
 
-    The first batch must have been sent less than MAX_BATCHING_DELAY_SECONDS ago.
+    The first batch must have been sent less than MAX_BATCHING_DELAY_SECONDS ago, and must not have slow items.
     """
     now = asyncio.get_running_loop().time()
     for module in modules:
@@ -542,6 +614,7 @@ def _find_connection_with_spare_capacity(modules: Sequence[ModuleClient]) -> Mod
             and len(connection.in_flight) == 1
             and connection.accepts_frames
             and now - connection.in_flight[0].sent_at < MAX_BATCHING_DELAY_SECONDS
+            and not _has_slow_items_in_flight(connection)
         ):
             return connection
     return None

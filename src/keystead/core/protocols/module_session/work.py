@@ -67,6 +67,8 @@ class WorkItem(msgspec.Struct, frozen=True, gc=False):
     """A message from the other region that the request concerns, if any (``spec/multi-region.md``)."""
     size: int = 1
     """The number of requests that this item counts as. It is not sent."""
+    is_slow: bool = False
+    """Whether the item may occupy a module for long. It is not sent."""
 
 
 class EncodedWorkItem(msgspec.Struct, frozen=True, array_like=True, gc=False):
