@@ -135,13 +135,16 @@ def test_every_service_of_a_host_has_a_unit() -> None:
 
 @pytest.mark.parametrize("path", SERVICES, ids=get_service_name)
 def test_a_unit_starts_its_service(path: Path) -> None:
-    """A unit runs the role of its name, with that role's configuration, and nothing around it."""
+    """A unit runs the role of its name, with that role's configuration, once the host's data is there."""
     role = get_service_name(path)
     name = f"{role}-%i" if "@" in path.name else role
     command = f"/opt/keystead/bin/keystead serve {role} --config /etc/keystead/{name}.toml"
     service = parse(path)["Service"]
     assert service["ExecStart"] == [command]
-    assert not {key for key in service if key.startswith("Exec")} - {"ExecStart"}
+    assert not {key for key in service if key.startswith("Exec")} - {"ExecStart", "ExecStartPre"}
+    # The database starts during keystead init, before the record is written.
+    waits = any("[ -e /var/lib/keystead/installation.toml ] ||" in line for line in service.get("ExecStartPre", ()))
+    assert waits == (role != "database")
     assert service["StateDirectory"] == [f"keystead/{name}"]
 
 

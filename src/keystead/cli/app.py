@@ -34,6 +34,7 @@ from keystead.cli import (
     shred,
     upgrade,
 )
+from keystead.cli.ignored_options import warn_about_ignored_options
 from keystead.cli.options import ClientDataOption, DataOption, JsonOption, ProfileOption, RegionOption
 from keystead.errors import OperatorError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
@@ -253,7 +254,9 @@ def _arrange_help(root: TyperGroup) -> None:
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     try:
-        build_cli(*arguments[:1])(arguments)
+        commands = build_cli(*arguments[:1])
+        warn_about_ignored_options(commands, arguments)
+        commands(arguments)
     except OperatorError as error:
         print_message(error.problem, error.next_step, *manual.list_reading_hints(error.problem, error.next_step))
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)

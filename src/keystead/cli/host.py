@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
+from keystead.cli.ignored_options import list_given_options
 from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, NewDataOption
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
@@ -227,6 +228,68 @@ def set_core_count(
     raise typer.Exit(set_cpu_core_count(root, number or ALL_CORES, as_json=as_json))
 
 
+@app.command("endpoint")
+def change_endpoint(  # noqa: PLR0913, options of a command
+    *,
+    host: Annotated[
+        str | None, typer.Option(help="The address to listen on. Any address but loopback requires TLS.")
+    ] = None,
+    port: Annotated[int | None, typer.Option(min=1, max=65535, help="The port to listen on.")] = None,
+    tls_name: TlsName = None,
+    tls_cert: TlsCert = None,
+    tls_key: TlsKey = None,
+    identity_tls_cert: IdentityTlsCert = None,
+    identity_tls_key: IdentityTlsKey = None,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
+) -> None:
+    """Change the address, port or TLS certificate for clients, and restart what serves them. Omitted settings stay."""
+    from keystead.admin.provision import host_endpoint
+
+    options = host_endpoint.EndpointOptions(
+        host=host,
+        port=port,
+        tls_names=tuple(tls_name or ()),
+        tls_cert=tls_cert,
+        tls_key=tls_key,
+        identity_tls_cert=identity_tls_cert,
+        identity_tls_key=identity_tls_key,
+    )
+    raise typer.Exit(host_endpoint.change_endpoint(root, options, as_json=as_json))
+
+
+@app.command("declare-encryption")
+def declare_disk_encryption(
+    description: Annotated[
+        str | None, typer.Argument(help='What encrypts the disks, such as "EBS encryption".', show_default=False)
+    ] = None,
+    *,
+    withdraw: Annotated[bool, typer.Option("--withdraw", help="Take the declaration back.")] = False,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
+) -> None:
+    """Declare that this host's disks and swap space are encrypted in a way that the host cannot see."""
+    from keystead.admin.provision.disk_encryption import declare_encryption
+
+    raise typer.Exit(declare_encryption(root, description, withdraws=withdraw, as_json=as_json))
+
+
+@app.command("remove-operator-key")
+def remove_operator_key(
+    file: Annotated[Path, typer.Argument(help="The operator's key file on this host.")],
+    *,
+    copy_sha256: Annotated[
+        str, typer.Option(metavar="DIGEST", help="What sha256sum prints for the copy on another computer.")
+    ],
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
+) -> None:
+    """Delete an operator's key from this host, after testing that the copy is identical."""
+    from keystead.admin.provision import operator_keys
+
+    raise typer.Exit(operator_keys.remove_operator_key(root, file, copy_sha256, as_json=as_json))
+
+
 def up(  # noqa: PLR0913, options of a command
     *,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
@@ -380,6 +443,7 @@ def up(  # noqa: PLR0913, options of a command
 
 
 def init(  # noqa: PLR0913, options of a command
+    context: typer.Context,
     *,
     operator_key: Annotated[
         list[Path],
@@ -500,11 +564,13 @@ def init(  # noqa: PLR0913, options of a command
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
         quorum=quorum or len(operator_key) // 2 + 1,
         start=start,
+        given=list_given_options(context),
     )
     raise typer.Exit(initialize_host(options, operator_key, credentials, as_json=as_json))
 
 
 def join(  # noqa: PLR0913, options of a command
+    context: typer.Context,
     invitation: Annotated[Path, typer.Argument(help="The file that keystead host invite wrote.")],
     *,
     name: Annotated[str, typer.Option(help="Name of this host in the domain.")],
@@ -587,5 +653,6 @@ def join(  # noqa: PLR0913, options of a command
         issuer_hosts=tuple(issuer_host or ()),
         kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
         start=start,
+        given=list_given_options(context),
     )
     raise typer.Exit(join_domain(options, invited, as_json=as_json))

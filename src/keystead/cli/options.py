@@ -9,6 +9,7 @@ import typer
 from keystead.errors import UsageError
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.state_volume import require_state_volume
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
 
@@ -19,6 +20,8 @@ def _resolve_data_directory(context: typer.Context, data: Path) -> Path:
     is_explicit = source is None or source.name != "DEFAULT"
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
     exists = os.path.exists(data)  # noqa: PTH110
+    if data == STATE_DIRECTORY or not (is_explicit or exists):
+        require_state_volume()
     return data if is_explicit or exists or not (STATE_DIRECTORY / INSTALLATION_FILE).exists() else STATE_DIRECTORY
 
 

@@ -19,6 +19,7 @@ from keystead.host import builtin_database
 from keystead.host.config.toml_io import dump, load
 from keystead.host.safe_paths import require_own_directory
 from keystead.host.system import HostDisk, fsync_directory
+from keystead.host.volumes import require_mounted
 from keystead.identifiers import PARTITION, is_account_id, is_region
 
 DEFAULT_DATA_DIRECTORY: Final = Path("keystead-data")
@@ -150,6 +151,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
             raise UsageError(
                 f"the path {os.fsencode(self.path)!r} is not UTF-8", "choose another directory with --data"
             )
+        require_mounted(self.path)
         try:
             self.path.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
             require_own_directory(self.path)

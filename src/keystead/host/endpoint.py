@@ -7,14 +7,16 @@ import ssl
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, TypeVar
+from urllib.parse import urlsplit
 
 import msgspec
 
 from keystead.core.text import to_utf8
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
+from keystead.host import listener
+from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
-from keystead.host.safe_paths import format_runuser_prefix
-from keystead.host.service_names import AUTHENTICATION_SERVICE, IDENTITY_SERVICE, locate_operator_key
+from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
 from keystead.host.system import HostDisk
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -43,6 +45,8 @@ class Endpoint(msgspec.Struct, frozen=True):
     """URL of the storage service; empty if there is none."""
     identity: str = ""
     """URL of the identity service; empty if there is none."""
+    ca_bundle: str = ""
+    """The self-signed certificate that clients of ``url`` must trust; empty if Keystead has not created one."""
 
 
 class RootCredentials(msgspec.Struct, frozen=True):
@@ -79,8 +83,54 @@ def write_credentials(data: Path, credentials: RootCredentials) -> None:
 
 
 def read_endpoint_file(data: Path) -> Endpoint:
-    """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory."""
-    return _read_json_file(data / RUN_DIRECTORY / _ENDPOINT_FILE, data, Endpoint)
+    """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory.
+
+    Those of a production host follow its configuration, which operators may have edited.
+    """
+    recorded = _read_json_file(data / RUN_DIRECTORY / _ENDPOINT_FILE, data, Endpoint)
+    configuration = production.find_configuration_directory(data)
+    if recorded.isolation != SEPARATE_USERS_ISOLATION or configuration is None:
+        return recorded
+    try:
+        return derive_from_configuration(recorded, configuration)
+    except OperatorError:  # a service that still runs has the last valid configuration
+        return recorded
+
+
+def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
+    """Return the endpoints that the files in a configuration directory describe; raises OperatorError."""
+    root = directory.parents[1]
+    front_end = toml_io.load(directory / f"{FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
+    storage = identity = ca_bundle = ""
+    if (file := directory / f"{STORAGE_SERVICE}.toml").exists():
+        storage = _derive_url(toml_io.load(file, schema.StorageConfiguration), recorded.storage, root)
+    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists():
+        identity = _derive_url(toml_io.load(file, schema.IdentityConfiguration), recorded.identity, root)
+    if front_end.tls_cert == str(production.CERTIFICATE_FILE):
+        ca_bundle = str(directory / production.CERTIFICATE_FILE.name)
+    url = _derive_url(front_end, recorded.url, root)
+    return msgspec.structs.replace(
+        recorded, url=url, host=front_end.host, storage=storage, identity=identity, ca_bundle=ca_bundle
+    )
+
+
+def _derive_url(
+    server: schema.CryptographyConfiguration | schema.StorageConfiguration | schema.IdentityConfiguration,
+    recorded_url: str,
+    root: Path,
+) -> str:
+    names: tuple[str, ...] = ()
+    if server.tls_cert is not None:
+        from keystead.primitives.certificates import read_subject_names  # noqa: PLC0415 - slow to import
+
+        recorded_name = urlsplit(recorded_url).hostname or ""
+        try:
+            names = read_subject_names((root / server.tls_cert.lstrip("/")).read_bytes())
+        except (OSError, FormatError):  # such as in a container that does not have the file
+            names = (recorded_name,) if recorded_name else ()
+        if recorded_name in names:  # clients already use it
+            names = (recorded_name,)
+    return listener.format_url(listener.choose_public_host_name(server.host, names), server.port, server.tls_cert)
 
 
 def read_credentials(data: Path) -> RootCredentials | None:
@@ -125,9 +175,8 @@ def suggest_new_access_key(data: Path) -> str:
 
 
 def format_principal_command(arguments: str, data: Path) -> str:
-    """Return a ``keystead principal`` command line that runs as the authentication service's user."""
-    runuser = format_runuser_prefix(data / AUTHENTICATION_SERVICE)
-    return f"{runuser}keystead principal {arguments} --data {shlex.quote(str(data))}"
+    """Return a ``keystead principal`` command line for a data directory."""
+    return f"keystead principal {arguments} --data {shlex.quote(str(data))}"
 
 
 def build_client_environment(data: Path) -> dict[str, str]:
@@ -147,6 +196,8 @@ def build_client_environment(data: Path) -> dict[str, str]:
         "AWS_REGION": endpoint.region,
         "AWS_SIGV4A_SIGNING_REGION_SET": endpoint.region,  # boto3 would sign for all regions
     }
+    if endpoint.ca_bundle:
+        environment["AWS_CA_BUNDLE"] = endpoint.ca_bundle
     if endpoint.storage:
         environment["AWS_ENDPOINT_URL_S3"] = endpoint.storage
     if credentials is not None:

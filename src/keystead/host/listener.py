@@ -21,22 +21,36 @@ _BIND_RETRY_DELAY_SECONDS: Final = 0.1
 _DOCUMENTATION_HINT: Final = "see docs/how-to/tls.md"
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether only this host can reach a listen address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
 def require_tls_unless_loopback(host: str, *, tls: bool) -> None:
     """Raise ForbiddenError if plain HTTP could be reached from another host."""
-    if tls:
-        return
-    try:
-        loopback = ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        loopback = host == "localhost"
-    if not loopback:
+    if not tls and not is_loopback(host):
         raise ForbiddenError(
             f"the service needs TLS because {host} can be reached from other hosts",
             "specify --tls-cert and --tls-key, or listen on 127.0.0.1",
         )
 
 
-def format_url(host: str, port: int, certificate: Path | None) -> str:
+def choose_public_host_name(host: str, names: Sequence[str]) -> str:
+    """Return the host name for client URLs, preferring one of the certificate's ``names``."""
+    usable = [name for name in names if not name.startswith("*")]
+    if usable:
+        return host if host in usable else usable[0]
+    try:
+        is_wildcard_address = ipaddress.ip_address(host).is_unspecified
+    except ValueError:
+        is_wildcard_address = False
+    return "localhost" if is_wildcard_address else host
+
+
+def format_url(host: str, port: int, certificate: Path | str | None) -> str:
     """Return the URL at which clients reach a service. The scheme is HTTPS if ``certificate`` is set."""
     return f"{'http' if certificate is None else 'https'}://{f'[{host}]' if ':' in host else host}:{port}"
 

@@ -3,7 +3,7 @@
 import os
 import pwd
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 
@@ -13,18 +13,42 @@ def act_as_owner(directory: Path) -> Iterator[None]:
 
     New files then belong to the service, and a symbolic link that a compromised service has placed there leads only to
     files that the service could change anyway. Import modules before the block, and start no thread that outlives it.
+    Raises PermissionError in a container that may not change its user.
     """
-    owner = directory.stat().st_uid
-    if os.geteuid() != 0 or owner == 0:
+    status = directory.stat()
+    with _act_as(status.st_uid, status.st_gid):
+        yield
+
+
+@contextmanager
+def act_as_user(name: str) -> Iterator[None]:
+    """Like ``act_as_owner``, for the user with this name."""
+    user = pwd.getpwnam(name)
+    with _act_as(user.pw_uid, user.pw_gid):
+        yield
+
+
+@contextmanager
+def _act_as(user_id: int, group_id: int) -> Iterator[None]:
+    if os.geteuid() != 0 or user_id == 0:
         yield
         return
-    user, group, groups = pwd.getpwuid(owner), os.getegid(), os.getgroups()
-    try:
-        os.initgroups(user.pw_name, user.pw_gid)
-        os.setegid(user.pw_gid)
-        os.seteuid(owner)
-        yield
-    finally:
-        os.seteuid(0)
-        os.setegid(group)
+    groups = [group_id]
+    with suppress(KeyError):  # the users of containers have no names
+        user = pwd.getpwuid(user_id)
+        groups = [group_id, *os.getgrouplist(user.pw_name, user.pw_gid)]
+    with ExitStack() as undo:
+        # PostgreSQL's client looks for files in the home directory, and fails if it may not enter that of root.
+        if (previous_home := os.environ.get("HOME")) is None:
+            undo.callback(os.environ.pop, "HOME")
+        else:
+            undo.callback(os.environ.update, HOME=previous_home)
+        os.environ["HOME"] = "/"
+        previous_groups, previous_group = os.getgroups(), os.getegid()
         os.setgroups(groups)
+        undo.callback(os.setgroups, previous_groups)
+        os.setegid(group_id)
+        undo.callback(os.setegid, previous_group)
+        os.seteuid(user_id)
+        undo.callback(os.seteuid, 0)
+        yield

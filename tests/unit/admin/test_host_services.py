@@ -96,7 +96,8 @@ def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[s
     at_once = make_host("at-once", *(option for service in services for option in INIT_OPTIONS[service]))
     assert read_configurations(later) == read_configurations(at_once)
     assert read_all(at_once).keys() <= read_all(later).keys()
-    assert read_endpoint_file(later / "var/lib/keystead") == read_endpoint_file(at_once / "var/lib/keystead")
+    first, second = (replace(read_endpoint_file(root / "var/lib/keystead"), ca_bundle="") for root in (later, at_once))
+    assert first == second
 
 
 @pytest.mark.parametrize(
@@ -201,7 +202,7 @@ def test_a_host_without_the_kmip_service_has_no_trace_of_it() -> None:
     root = make_host("host", "--identity", "--events")
     for path, content in read_all(root).items():
         assert "kmip" not in str(path)
-        assert b"kmip" not in content or path.name in {"passwd", "group"}, path
+        assert b"kmip" not in content or path.name in {"passwd", "group", "setup.json"}, path
 
 
 def test_kubernetes_gets_a_certificate_for_the_name_of_the_kmip_service() -> None:

@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +25,7 @@ from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.service_user import act_as_owner
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.output.formatting import (
@@ -231,7 +232,8 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
 def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, *, as_json: bool) -> int:
     """Create a session and print its temporary credentials."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
-    credentials = _open_identity_store(open_store_directory(data))
+    with open_store_directory(data) as disk:
+        credentials = _open_identity_store(disk)
     identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
@@ -345,7 +347,8 @@ def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocu
 
 def read_identity_store(data: Path) -> IdentityStore:
     """Return the identity store of a data directory; raises OperatorError."""
-    return _open_identity_store(open_store_directory(data)).current
+    with open_store_directory(data) as disk:
+        return _open_identity_store(disk).current
 
 
 def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
@@ -371,8 +374,8 @@ def lock_identity_store(data: Path, subcommand: str) -> Iterator[CredentialStore
 
     Each change is recorded in the audit trail under this subcommand of ``keystead principal``.
     """
-    disk = open_store_directory(data)
     with (
+        open_store_directory(data) as disk,
         translate_store_errors(),
         open_audit_trail_for_command(data, subcommand) as (trail, event),
         lock_for_change(
@@ -423,8 +426,12 @@ def translate_store_errors() -> Iterator[None]:
         raise _build_unreadable_store_error(error) from None
 
 
-def open_store_directory(data: Path) -> system.HostDisk:
-    """Return the identity store's directory; raises OperatorError if it is missing or belongs to another user."""
+@contextmanager
+def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
+    """Yield the identity store's directory. Within the block, root acts as the user who owns the store.
+
+    Raises OperatorError if the directory is missing, or belongs to a user that this process cannot become.
+    """
     directory = data / service_names.AUTHENTICATION_SERVICE
     if not directory.is_dir():
         raise errors.NotFoundError(
@@ -433,8 +440,13 @@ def open_store_directory(data: Path) -> system.HostDisk:
         )
     sealed = directory / format_sealed_file_name(IDENTITY_STORE_NAME)
     # Check the owner of the file if it exists, because the directory may belong to root, as container volumes do.
-    safe_paths.require_own_directory(sealed if os.access(sealed, os.F_OK) else directory)
-    return system.HostDisk(directory)
+    # Otherwise the directory decides: its owner could replace the file with a link to one that root owns.
+    owned = sealed if directory.stat().st_uid == 0 and os.access(sealed, os.F_OK) else directory
+    with ExitStack() as stack:
+        with suppress(PermissionError):  # a container may forbid it, which the next line reports
+            stack.enter_context(act_as_owner(owned))
+        safe_paths.require_own_directory(owned)
+        yield system.HostDisk(directory)
 
 
 def _open_identity_store(disk: system.HostDisk) -> CredentialStore:

@@ -66,8 +66,8 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
     Raises OperatorError.
     """
     older = read_identity_store(source)
-    disk = open_store_directory(data)
     with (
+        open_store_directory(data) as disk,
         translate_store_errors(),
         open_audit_trail_for_command(data, "reinstate") as (trail, event),
         lock_to_restore_old_version(

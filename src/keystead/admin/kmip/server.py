@@ -4,12 +4,12 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.provision.up import choose_public_host_name
 from keystead.errors import FormatError
 from keystead.host import service_names
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.listener import choose_public_host_name
 from keystead.primitives.certificates import extract_certificates, read_subject_names
 
 

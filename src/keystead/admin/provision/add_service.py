@@ -15,11 +15,20 @@ from msgspec.structs import replace
 
 from keystead.admin.domain import files, requests
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision import database_users, production_host, service_files, service_restarts, systemd_units, up
+from keystead.admin.provision import (
+    database_users,
+    existing_host,
+    production_host,
+    service_files,
+    service_restarts,
+    systemd_units,
+    up,
+)
 from keystead.admin.provision.deployment_targets import SystemdTarget
 from keystead.admin.provision.host_options import HostOptions
 from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.admin.provision.storage_setup import ObjectStoreAccess
+from keystead.admin.provision.unapplied_options import report_unapplied_options
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
 from keystead.core.domain.state import DomainState, Operator, derive_operator_id
@@ -27,10 +36,9 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import endpoint, service_names
 from keystead.host.config import added_service, production, schema
-from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
+from keystead.host.config.service_table import SERVICES, HostSettings
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory
-from keystead.host.listener import format_url
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.openssh import OperatorPublicKey
@@ -88,6 +96,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     options = _build_host_options(host, service)
     dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
     with production_host.lock_host(options):
+        production_host.check_certificates_readable(options)
         settings, desired = _plan_configurations(host, service, options)
         is_running = host.root == Path("/") and service_restarts.is_host_running()
         left_to_operator = _list_modules_to_restart_manually(host, dependents) if is_running else []
@@ -98,11 +107,12 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         SystemdTarget().finish_setup(options, settings)
         for name, configuration in desired.items():
             service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
-        endpoint.write_endpoint_file(host.state, _add_service_endpoint(host.endpoints, service_name, settings))
+        endpoint.write_endpoint_file(host.state, endpoint.read_endpoint_file(host.state))  # for a rollback
         if is_running:
             service_restarts.start_service(service_name, dependents)
         else:
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
+    _report_unapplied_options(host, options)
     if left_to_operator:
         print_message(
             f"next: restart {', '.join(map(systemd_units.format_unit_name, left_to_operator))} one after another, as "
@@ -119,6 +129,21 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     return ExitStatus.DONE
 
 
+def _report_unapplied_options(host: _ExistingHost, options: HostOptions) -> None:
+    """Name the options that had no effect, because the host already had the service."""
+    values = {
+        "--audit-keep": options.audit_keep != HostSettings().audit_keep,
+        "--identity-tls-cert": options.identity_tls_cert,
+        "--identity-tls-key": options.identity_tls_key,
+        "--kmip-tls-name": options.kmip and options.kmip.tls_names,
+        "--kmip-tls-cert": options.kmip and options.kmip.tls_cert,
+        "--kmip-tls-key": options.kmip and options.kmip.tls_key,
+    }
+    given = frozenset(filter(values.get, values))
+    if given and (installation := DataDirectory(host.state).read_installation()) is not None:
+        report_unapplied_options(replace(options, given=given), installation, is_new=False)
+
+
 def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]) -> list[str]:
     """Return the modules in ``dependents`` that the operator must restart by hand.
 
@@ -131,29 +156,12 @@ def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]
 
 
 def _read_host_configuration(root: Path) -> _ExistingHost:
-    state, directory = (
-        prepend_root_directory(root, production.STATE_DIRECTORY),
-        prepend_root_directory(root, production.CONFIGURATION_DIRECTORY),
-    )
-    if (
-        DataDirectory(state).read_installation() is None
-        or not (directory / f"{service_names.FRONT_END_SERVICE}.toml").exists()
-    ):
-        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
-    if root == Path("/") and not systemd_units.are_units_installed():
+    state = existing_host.find_state_directory(root)
+    if existing_host.is_in_containers(root):
         raise ForbiddenError(
             "this host has no systemd units", "if Keystead runs in containers, follow docs/how-to/containers.md"
         )
-    types = {
-        service.name: service.schema
-        for service in SINGLE_INSTANCE_SERVICES
-        if service.name != service_names.DATABASE_AGENT_SERVICE
-    }
-    types |= dict.fromkeys(service_names.read_module_list(state), schema.ModuleConfiguration)
-    paths = {service_name: directory / f"{service_name}.toml" for service_name in types}
-    configurations = {
-        service_name: load(path, types[service_name]) for service_name, path in paths.items() if path.exists()
-    }
+    configurations = existing_host.read_configurations(root)
     domain = read_domain(DomainDocumentLocation(data=state)).state
     name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
     return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint_file(state))
@@ -316,17 +324,6 @@ def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name:
     if not (host.state / service_name / name).exists():
         content = files.read_file_owned_by_service(prepend_root_directory(host.root, source))
         service_files.write_private_file(host.root, service_name, name, content)
-
-
-def _add_service_endpoint(
-    endpoints: endpoint.Endpoint, service_name: str, settings: production.ProductionSettings
-) -> endpoint.Endpoint:
-    """Add the URL of a new service to the endpoints that ``keystead env`` and ``keystead status`` use."""
-    if service_name == service_names.STORAGE_SERVICE and not endpoints.storage:
-        return replace(endpoints, storage=format_url(settings.known_as, production.STORAGE_PORT, settings.tls_cert))
-    if (identity := settings.identity) is not None and not endpoints.identity:
-        return replace(endpoints, identity=format_url(identity.known_as, production.IDENTITY_PORT, identity.tls_cert))
-    return endpoints
 
 
 def _request_service_key_approval(

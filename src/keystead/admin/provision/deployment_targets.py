@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import msgspec
 
-from keystead.admin.provision import install_files, kubernetes, storage_setup, systemd_units, up
+from keystead.admin.provision import archive_directories, install_files, kubernetes, storage_setup, systemd_units, up
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
@@ -187,7 +187,8 @@ class SystemdTarget(_SingleHostTarget):
                 "a relative archive path does not work, because the archiver runs in another directory",
                 "specify an absolute path",
             )
-        up.check_archives(options.audit_archives)
+        up.check_archives(options.audit_archives, warns=False)
+        archive_directories.check_directories(options.audit_archives, options.root)
         if options.object_store is not None:
             storage_setup.check_object_store(options.object_store)
         if options.devices and len(options.devices) != options.modules:
@@ -202,6 +203,7 @@ class SystemdTarget(_SingleHostTarget):
         if settings.database is not None and _is_remote_database(settings.database):
             for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
                 _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), _NETWORK_DROP_IN)
+        archive_directories.prepare_directories(options.audit_archives, options.root)
         directories = " ".join(
             _quote_for_systemd(destination) for destination in options.audit_archives if "://" not in destination
         )

@@ -36,6 +36,8 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     """Number of operators who must sign a change of a new domain."""
     start: bool = False
     """Whether to start the services once their files are installed."""
+    given: frozenset[str] = frozenset()
+    """The options that the operator gave, such as ``--port``. The others have their defaults."""
 
     @property
     def has_own_database(self) -> bool:

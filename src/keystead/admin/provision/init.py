@@ -9,12 +9,15 @@ import msgspec
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import production_host
+from keystead.admin.provision.existing_services import keep_existing_services
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
+from keystead.admin.provision.unapplied_options import report_unapplied_options
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -59,22 +62,30 @@ def initialize_host(
 
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
-            _report_that_host_is_already_set_up(complete, options.state_directory, as_json=as_json)
+            unapplied = report_unapplied_options(options, complete, keys, credentials, is_new=False)
+            _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
+            production_host.warn_about_unencrypted_disks(options)
             production_host.start_services(options, wait=True)
             return ExitStatus.DONE
+        production_host.check_certificates_readable(options)
         if (installation := incoming.read_installation()) is None:
             production_host.check_database(options)
             production_host.prepare_staging_directory(incoming, options)
             _create_domain(incoming, options, operators)
-        elif len(keys) > 1:
-            _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
+        else:
+            if len(keys) > 1:
+                _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
+            options = keep_existing_services(incoming.path, options)
         host = production_host.install_host(incoming, options)
         _move_operator_key(incoming.path, keys[0])
+        _record_operator_keys(options.state_directory, keys)
         root_user = endpoint.read_credentials(incoming.path)
         if root_user is not None and credentials is not None:
             _write_credentials(credentials, root_user)
         _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
         production_host.remove_staging_directory(incoming)
+        report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
+        production_host.warn_about_unencrypted_disks(options)
     production_host.start_services(options, wait=True)
     return ExitStatus.DONE
 
@@ -173,6 +184,11 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
         system.HostDisk(source.parent).remove(source.name)
 
 
+def _record_operator_keys(state: Path, keys: Sequence[Path]) -> None:
+    """Remember the key files, so that ``keystead status`` can tell whether they are still on the host."""
+    write_setup_record(state, msgspec.structs.replace(read_setup_record(state), operator_keys=tuple(map(str, keys))))
+
+
 def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> None:
     """Write the root user's access key to ``path`` as an AWS credentials file.
 
@@ -206,6 +222,8 @@ def _print_report(report: InitReport, *, as_json: bool) -> None:
         print_message("the operator's key governs the domain: move it to a safe place on another host")
     elif keys:
         print_message("these keys govern the domain: give each to its owner, and keep none of them on this host")
+    if keys:
+        print_message("keystead status shows how to test a copy and delete the key here, and what else the host lacks")
     if report.secret_access_key is not None:
         print_message("the secret key is not shown again")
     for line in report.next:
@@ -221,9 +239,9 @@ def _format_access_key_lines(report: InitReport) -> tuple[str, ...]:
 
 
 def _report_that_host_is_already_set_up(
-    installation: data_directory.Installation, state: Path, *, as_json: bool
+    installation: data_directory.Installation, state: Path, unapplied: list[str], *, as_json: bool
 ) -> None:
     if as_json:
-        print_json({"domain": installation.domain, "data": str(state)})
+        print_json({"domain": installation.domain, "data": str(state), "unapplied_options": unapplied})
     print_message(f"{state} is complete already; no key and no setting was changed")
     print_message(f"for another access key of the root user: {endpoint.format_principal_command('key root', state)}")

@@ -17,6 +17,7 @@ from keystead.admin.provision import production_host
 from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.install_files import prepend_root_directory
+from keystead.admin.provision.unapplied_options import report_unapplied_options
 from keystead.admin.provision.up import read_certificate_names
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.supervisor import first_start, main
@@ -297,9 +298,11 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
 
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
+            report_unapplied_options(options, complete, is_new=False)
             _print_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options)
             return ExitStatus.DONE
+        production_host.check_certificates_readable(options)
         if incoming.read_installation() is None:
             if options.root == Path("/"):  # while an image is built, the database may be unreachable
                 production_host.check_database(options, invitation.domain)
@@ -311,6 +314,8 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         _write_file_listing_other_hosts(options.root, invitation.hosts)
         _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
         production_host.remove_staging_directory(incoming)
+        report_unapplied_options(options, host.installation, is_new=True)
+        production_host.warn_about_unencrypted_disks(options)
     production_host.start_services(options)
     return ExitStatus.DONE
 

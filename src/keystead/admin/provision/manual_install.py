@@ -6,7 +6,7 @@ the host's configuration.
 
 from pathlib import Path
 
-from keystead.admin.provision import install_files, up
+from keystead.admin.provision import install_files
 from keystead.errors import FormatError, OperatorError, SealError
 from keystead.host import endpoint, service_names
 from keystead.host.config import production, schema, toml_io
@@ -38,7 +38,8 @@ def complete_manual_install(root: Path) -> Installation | None:
         return existing
     front_end = toml_io.load(files[1], schema.CryptographyConfiguration)
     modules = tuple(sorted(file.stem for file in directory.glob("module-*.toml")))
-    install_files.link_data_directory(state, modules, _derive_endpoint(front_end, root))
+    unknown = endpoint.Endpoint("", front_end.regions[0].region, isolation=endpoint.SEPARATE_USERS_ISOLATION)
+    install_files.link_data_directory(state, modules, endpoint.derive_from_configuration(unknown, directory))
     installation = existing or _build_installation_record(front_end, state)
     HostDisk(state, public=True).write(str(INSTALLATION_FILE), toml_io.dump(installation).encode())
     return installation
@@ -63,16 +64,3 @@ def _read_first_account_id(state: Path) -> str:
         return identities[0].arn.split(":")[4]
     except (FormatError, SealError, IndexError) as error:
         raise OperatorError(f"cannot read the identity store: {error}", "restore its directory from a backup") from None
-
-
-def _derive_endpoint(front_end: schema.CryptographyConfiguration, root: Path) -> endpoint.Endpoint:
-    """Return the endpoint at which the front end serves clients."""
-    certificate = front_end.tls_cert
-    names = (
-        ()
-        if certificate is None
-        else up.read_certificate_names(install_files.prepend_root_directory(root, Path(certificate)))
-    )
-    scheme = "http" if certificate is None else "https"
-    url = f"{scheme}://{up.choose_public_host_name(front_end.host, names)}:{front_end.port}"
-    return endpoint.Endpoint(url, front_end.regions[0].region, front_end.host, endpoint.SEPARATE_USERS_ISOLATION)

@@ -18,7 +18,16 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.domain import files
-from keystead.admin.provision import database_setup, install_files, manual_install, storage_setup, systemd_units, up
+from keystead.admin.provision import (
+    certificate_checks,
+    database_setup,
+    disk_encryption,
+    install_files,
+    manual_install,
+    storage_setup,
+    systemd_units,
+    up,
+)
 from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.runtime import service_config
@@ -30,6 +39,7 @@ from keystead.host.config.service_table import TlsServerSettings, list_database_
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.plan import StartupPlan
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
+from keystead.host.state_volume import require_state_volume
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_command
@@ -59,6 +69,8 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     _check_options(options)
     for name, server in select_tls_servers(options).items():
         _check_tls_server(name, server, options)
+    if not DEPLOYMENT_TARGETS[options.layout].has_pods:
+        require_state_volume(options.root)
     DEPLOYMENT_TARGETS[options.layout].install_prerequisites(options.root)
     accounts = DEPLOYMENT_TARGETS[options.layout].read_accounts(options.root)
     for directory in (
@@ -81,6 +93,27 @@ def find_complete_installation(incoming: DataDirectory, options: HostOptions) ->
     if complete is not None:
         up.resolve_immutable_setting("region", options.region, complete.region, "")
     return complete
+
+
+def check_certificates_readable(options: HostOptions) -> None:
+    """Raise ForbiddenError if a service could not read a certificate or key that the options name."""
+    files = {
+        service_names.FRONT_END_SERVICE: (options.tls_cert, options.tls_key),
+        service_names.IDENTITY_SERVICE: (options.identity_tls_cert, options.identity_tls_key),
+        **{name: (server.tls_cert, server.tls_key) for name, server in select_tls_servers(options).items()},
+    }
+    if options.object_store is not None:
+        files[service_names.STORAGE_SERVICE] = (options.tls_cert, options.tls_key)
+    for service, paths in files.items():
+        certificate_checks.require_readable_by_service(service, paths, options.root)
+
+
+def warn_about_unencrypted_disks(options: HostOptions) -> None:
+    """Warn if a copy of the disk would yield the host's secrets. The secrets of pods are in the cluster instead."""
+    if DEPLOYMENT_TARGETS[options.layout].has_pods:
+        return
+    if exposure := disk_encryption.describe_exposure(options.state_directory):
+        terminal.print_message(f"warning: {exposure}", disk_encryption.suggest_encryption(options.root))
 
 
 def prepare_staging_directory(incoming: DataDirectory, options: HostOptions) -> None:
@@ -221,13 +254,8 @@ def is_valid_host_or_operator_name(name: str) -> bool:
 
 def _check_certificate(options: HostOptions) -> None:
     """Raise OperatorError unless the front end's TLS options are valid for its listen address."""
-    if (options.tls_cert is None) != (options.tls_key is None):
-        raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
-    if options.tls_cert is not None and options.tls_names:
-        raise UsageError("--tls-cert and --tls-name cannot be used together", "give either --tls-cert or --tls-name")
+    certificate_checks.check_tls_options(options.tls_cert, options.tls_key, options.tls_names, options.root)
     listener.require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
-    if options.tls_cert is not None and options.tls_key is not None:
-        _check_certificate_files(options.tls_cert, options.tls_key, options.root)
 
 
 def _check_identity_certificate(options: HostOptions) -> None:
@@ -246,7 +274,7 @@ def _check_identity_certificate(options: HostOptions) -> None:
             "specify a separate certificate and key with --identity-tls-cert and --identity-tls-key",
         )
     if certificate is not None and key is not None:
-        _check_certificate_files(certificate, key, options.root)
+        certificate_checks.check_certificate_files(certificate, key, options.root)
 
 
 def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions) -> None:
@@ -263,19 +291,7 @@ def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions
                 "a compromised front end could impersonate the service",
                 f"specify a certificate with another key, or omit --{name}-tls-cert for a self-signed one",
             )
-        _check_certificate_files(server.tls_cert, server.tls_key, options.root)
-
-
-def _check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
-    if not (certificate.is_absolute() and key.is_absolute()):
-        raise UsageError(
-            "relative paths do not work, because the services run in another directory",
-            "give absolute paths for the certificate and key",
-        )
-    listener.ReloadableCertificate(
-        str(install_files.prepend_root_directory(root, certificate)),
-        str(install_files.prepend_root_directory(root, key)),
-    )
+        certificate_checks.check_certificate_files(server.tls_cert, server.tls_key, options.root)
 
 
 @contextmanager
@@ -364,7 +380,7 @@ def _build_production_settings(
         devices=devices,
         database=installation.repository,
         has_database_credentials=options.has_database_credentials,
-        known_as=up.choose_public_host_name(options.host, names),
+        known_as=listener.choose_public_host_name(options.host, names),
         object_store=None if options.object_store is None else options.object_store.url,
         identity=choose_identity_service_certificate(options) if options.identity else None,
         metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
@@ -378,7 +394,7 @@ def choose_identity_service_certificate(options: HostOptions) -> production.Iden
         names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
     elif names:
         certificate, key = production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
-    return production.IdentityServiceSettings(up.choose_public_host_name(options.host, names), certificate, key)
+    return production.IdentityServiceSettings(listener.choose_public_host_name(options.host, names), certificate, key)
 
 
 def _prepare_hsm_devices(

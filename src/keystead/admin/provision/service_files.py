@@ -7,7 +7,8 @@ from tempfile import TemporaryDirectory
 import msgspec
 
 from keystead.admin.domain import files
-from keystead.admin.provision.deployment_targets import CONFIG_FILE_HEADER_COMMENT
+from keystead.admin.provision.deployment_targets import CONFIG_FILE_HEADER_COMMENT, DEPLOYMENT_TARGETS
+from keystead.admin.provision.existing_host import is_in_containers
 from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
@@ -31,7 +32,8 @@ def write_private_file(root: Path, service: str, name: str, content: bytes) -> N
         production.describe_state_directory(service),
         prepend_root_directory(root, production.STATE_DIRECTORY),
     )
-    owner = production.read_unix_accounts(root).look_up_ids(directory.user, directory.group)
+    layout = production.DeploymentLayout.CONTAINERS if is_in_containers(root) else production.DeploymentLayout.SYSTEMD
+    owner = DEPLOYMENT_TARGETS[layout].read_accounts(root).look_up_ids(directory.user, directory.group)
     with (
         TemporaryDirectory(dir=state, prefix=".") as staging,
         open_directories.open_or_create_directory(state / service) as target,

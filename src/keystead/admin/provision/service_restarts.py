@@ -52,11 +52,12 @@ def start_service(service: str, dependents: Sequence[str]) -> None:
     The existing services that will use it (``dependents``) are restarted first, one at a time.
     """
     for service_name in dependents:
-        _restart_and_wait(service_name, must_be_ready=True)
-    _restart_and_wait(service, must_be_ready=False)  # it may wait for the quorum's approval
+        restart_and_wait(service_name, must_be_ready=True)
+    restart_and_wait(service, must_be_ready=False)  # it may wait for the quorum's approval
 
 
-def _restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
+def restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
+    """Restart a service, and wait until it answers or is ready; raises OperatorError."""
     unit = systemd_units.format_unit_name(service_name)
     systemd_units.run_command("systemctl", "restart", unit)
     deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS

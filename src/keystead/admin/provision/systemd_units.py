@@ -47,10 +47,15 @@ def are_units_installed() -> bool:
     return any((directory / TARGET_UNIT).exists() for directory in (UNIT_DIRECTORY, Path("/usr/lib/systemd/system")))
 
 
+def is_hidden_from_units(path: Path) -> bool:
+    """Return whether the sandbox of the units hides a path."""
+    return any(path.is_relative_to(directory) for directory in _SANDBOX_HIDDEN_DIRECTORIES)
+
+
 def install_units() -> None:
     """Write this version's units, and create the users and directories that they need; raises OperatorError."""
     program = Path(sys.prefix)
-    if any(program.is_relative_to(directory) for directory in _SANDBOX_HIDDEN_DIRECTORIES):
+    if is_hidden_from_units(program):
         raise ForbiddenError(
             f"Keystead is installed in {program}, which sandboxed systemd units cannot access",
             "install Keystead with deploy/systemd/install, and repeat the command with the installed copy",

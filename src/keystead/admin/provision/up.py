@@ -5,7 +5,6 @@ import re
 import socket
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
@@ -25,7 +24,7 @@ from keystead.host.data_directory import (
     check_account_and_regions,
     list_region_directories,
 )
-from keystead.host.listener import bind_listener, require_tls_unless_loopback
+from keystead.host.listener import bind_listener, choose_public_host_name, require_tls_unless_loopback
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.persistence.engine import format_display_name, is_postgresql_url
 
@@ -257,6 +256,10 @@ def _read_hsm_configurations(
                 "this data directory was created without hardware security modules",
                 "omit --device, then add HSM-backed modules with 'keystead module add --device'",
             )
+        terminal.try_print_message(
+            "--device applies only to the first start, so each module keeps its hardware security module",
+            "to use another one, run keystead module add --device FILE",
+        )
     return tuple(map(service_names.read_hsm_configuration, files))
 
 
@@ -303,18 +306,6 @@ def _parse_database_options(options: UpOptions, first: str) -> dict[str, str]:
     for url in options.databases:
         check_database_url(url)
     return dict(zip(named, options.databases, strict=False))
-
-
-def choose_public_host_name(host: str, names: Sequence[str]) -> str:
-    """Return the host name for client URLs, preferring one of the certificate's ``names``."""
-    usable = [name for name in names if not name.startswith("*")]
-    if usable:
-        return host if host in usable else usable[0]
-    try:
-        is_wildcard_address = ip_address(host).is_unspecified
-    except ValueError:
-        is_wildcard_address = False
-    return "localhost" if is_wildcard_address else host
 
 
 def read_certificate_names(certificate: Path) -> tuple[str, ...]:
@@ -371,7 +362,7 @@ def check_issuer_hosts(hosts: Sequence[str]) -> None:
             raise UsageError(f"{host!r} is not a valid host name", "do not include https:// or a path")
 
 
-def check_archives(archives: Sequence[str]) -> None:
+def check_archives(archives: Sequence[str], *, warns: bool = True) -> None:
     """Raise OperatorError for an unusable archive destination, and warn about a missing directory."""
     if not archives:
         return
@@ -379,9 +370,8 @@ def check_archives(archives: Sequence[str]) -> None:
 
     open_destinations(schema.AuditConfiguration("", "", "", list(archives)))
     for destination in archives:
-        if (
-            "://" not in destination and not Path(destination).is_dir()
-        ):  # keys must be usable even if its disk is missing
+        # No error, because keys must be usable even if the archive's disk is missing.
+        if warns and "://" not in destination and not Path(destination).is_dir():
             terminal.try_print_message(f"the audit trails stay on this disk until there is a directory {destination}")
 
 

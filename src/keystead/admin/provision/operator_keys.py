@@ -1,0 +1,77 @@
+"""Finds the keys of human operators that are still on a production host, and deletes one that has a good copy."""
+
+import hashlib
+import os
+from pathlib import Path
+
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision import existing_host
+from keystead.core.domain.state import DomainState, Operator, derive_operator_id
+from keystead.core.text import to_utf8
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusal
+from keystead.host import safe_paths, service_names
+from keystead.host.setup_record import read_setup_record
+from keystead.host.system import fsync_directory
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.primitives.openssh import OperatorKey
+
+
+def find_operator_of_key(path: Path, state: DomainState) -> Operator | None:
+    """Return the operator whose private key is in a file; None for any other file."""
+    try:
+        key = OperatorKey.load(to_utf8(safe_paths.read_shared_file(path)))
+    except (OSError, Refusal, OperatorError):
+        return None
+    return state.find_operator(derive_operator_id(key.public_key))
+
+
+def list_keys_on_host(data: Path, state: DomainState, root: Path) -> list[Path]:
+    """Return the key files that are where ``keystead init`` put them, or where the guides have operators put them."""
+    candidates = [
+        *map(Path, read_setup_record(data).operator_keys),
+        data / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME),
+        root / "root" / "operator_key",
+        *(root / "root" / operator.name for operator in state.operators),
+    ]
+    return [path for path in dict.fromkeys(candidates) if find_operator_of_key(path, state) is not None]
+
+
+def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json: bool) -> int:
+    """Delete an operator's key file if a copy has the same SHA-256 digest; raises OperatorError."""
+    data = existing_host.find_state_directory(root)
+    if not path.exists():
+        raise NotFoundError(f"there is no file {path}", "keystead status lists the operators' keys on this host")
+    if path.is_symlink():
+        raise ForbiddenError(f"{path} is a symbolic link, which may lead to the copy", "name the key file itself")
+    operator = find_operator_of_key(path, read_domain(DomainDocumentLocation(data=data)).state)
+    is_service_key = path.resolve().is_relative_to(data.resolve()) and (
+        path.resolve().parent.name != service_names.FIRST_HUMAN_OPERATOR_NAME
+    )
+    if operator is None or is_service_key:
+        raise ForbiddenError(
+            f"{path} is not the private key of a human operator of this domain",
+            "keystead status lists the operators' keys on this host",
+        )
+    content = safe_paths.read_regular_file(path)
+    # The message leaves out the right digest, so that it can only come from the copy.
+    if hashlib.sha256(content).hexdigest() != digest_of_copy.strip().lower():
+        raise ForbiddenError(
+            f"the copy differs from {path}, so the key was not deleted",
+            "copy the file again, and give the 64 digits that sha256sum prints for the copy",
+        )
+    _overwrite_and_delete(path, len(content))
+    if as_json:
+        print_json({"removed": str(path), "operator": operator.name})
+    else:
+        print_lines(f"deleted {path}; your copy is now the key of {operator.name}")
+    return ExitStatus.DONE
+
+
+def _overwrite_and_delete(path: Path, size_bytes: int) -> None:
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "wb") as file:
+        path.unlink()
+        fsync_directory(path.absolute().parent)
+        if os.fstat(file.fileno()).st_nlink == 0:  # another hard link could be the copy
+            file.write(bytes(size_bytes))
+            file.flush()
+            os.fsync(file.fileno())

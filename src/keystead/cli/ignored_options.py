@@ -1,0 +1,79 @@
+"""Tells the user about options that have no effect.
+
+These are warnings and not errors, because scripts that pass such options must keep working.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import typer
+
+from keystead.host.terminal import print_message
+
+_SERVICE_OPTIONS: Final = {"--audit-keep": ("--audit-archive",)}
+NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
+    "up": {
+        "--storage-port": ("--storage",),
+        "--weed": ("--storage",),
+        "--identity-port": ("--identity", "--dev"),
+        **_SERVICE_OPTIONS,
+    },
+    "init": _SERVICE_OPTIONS,
+    "join": _SERVICE_OPTIONS,
+    "": {"--domain": ("--domain-directory",)},
+}
+"""By command, each option that has an effect only together with one of some others. ``""`` stands for all commands."""
+OVERRIDING_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
+    "login": {"--port": ("--device",), "--redirect-uri": ("--device",)},
+    **{command: {"--data": ("--trail",)} for command in ("audit show", "usage")},
+    **{
+        command: {"--data": ("--domain-directory",)}
+        for command in ("domain show", "domain history", "operator show", "operator gather", "shred verify")
+    },
+    "": {"--output": ("--sign-with",)},
+}
+"""By command, each option that has no effect together with one of some others."""
+
+
+def list_given_options(context: typer.Context) -> frozenset[str]:
+    """Return the options of a command that do not have their defaults, each by its first name."""
+    sources = {option.opts[0]: context.get_parameter_source(option.name or "") for option in context.command.params}
+    return frozenset(
+        name for name, source in sources.items() if name.startswith("-") and source and source.name != "DEFAULT"
+    )
+
+
+def warn_about_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # noqa: ANN401 - typer keeps the type private
+    """Print a warning for each option in a command line that will have no effect."""
+    for warning in find_ignored_options(root, arguments):
+        print_message(f"warning: {warning}")
+
+
+def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]:  # noqa: ANN401
+    """Yield the warnings for a command line. The parser reports invalid ones later."""
+    command, remaining = root, list(arguments)
+    path: list[str] = []
+    while command is not None:
+        context = typer.Context(command, resilient_parsing=True)
+        _, remaining, order = command.make_parser(context).parse_args(remaining)
+        typed = [option for option in order if option.opts[0].startswith("-")]
+        for option in dict.fromkeys(typed):
+            if typed.count(option) > 1 and not option.multiple and not option.is_flag:
+                yield f"{option.opts[0]} was given {typed.count(option)} times, and only the last value is used"
+        yield from _find_options_without_effect(" ".join(path), [option.opts[0] for option in typed])
+        name = remaining.pop(0) if remaining else ""
+        is_also_a_command = bool(path) and getattr(command, "invoke_without_command", False)
+        command = getattr(command, "commands", {}).get(name)
+        if command is not None and is_also_a_command:
+            yield from (f"{option.opts[0]} has no effect in front of {name}" for option in typed)
+        path.append(name)
+
+
+def _find_options_without_effect(command: str, typed: Sequence[str]) -> Iterator[str]:
+    for option, others in {**NEEDED_OPTIONS[""], **NEEDED_OPTIONS.get(command, {})}.items():
+        if option in typed and not any(other in typed for other in others):
+            yield f"{option} has no effect without {others[0]}"
+    for option, others in {**OVERRIDING_OPTIONS[""], **OVERRIDING_OPTIONS.get(command, {})}.items():
+        for other in others:
+            if option in typed and other in typed:
+                yield f"{option} has no effect together with {other}"

@@ -1,0 +1,115 @@
+"""Finds out whether the volume of a directory is mounted, and whether this host can see that it is encrypted.
+
+``system`` is the directory that holds ``etc``, ``proc`` and ``sys``.
+"""
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.errors import NotFoundError
+
+_ENCRYPTED_DEVICE_UUID_PREFIXES: Final = ("CRYPT-LUKS", "CRYPT-PLAIN")
+"""What cryptsetup puts in front of a mapping's UUID. Its other kinds, such as ``CRYPT-VERITY``, do not encrypt."""
+_OCTAL_ESCAPE_PATTERN: Final = re.compile(r"\\([0-7]{3})")
+"""How fstab(5) and the kernel write a space in a path."""
+
+
+class _Mount(msgspec.Struct, frozen=True):
+    point: Path
+    device_number: str
+    source: str
+    file_system: str
+
+
+def require_mounted(path: Path, system: Path = Path("/")) -> None:
+    """Raise NotFoundError if ``/etc/fstab`` puts a path on a volume that is not mounted.
+
+    Files written there would be on the disk below the mount point, and would vanish once the volume is mounted.
+    """
+    if (point := find_missing_volume(path, system)) is not None:
+        raise NotFoundError(
+            f"the volume that /etc/fstab lists for {point} is locked or not mounted",
+            f"unlock it if it is encrypted (docs/how-to/disk-encryption.md), and run: mount {point}",
+        )
+
+
+def find_missing_volume(path: Path, system: Path = Path("/")) -> Path | None:
+    """Return the mount point above a path that ``/etc/fstab`` lists and at which nothing is mounted, if any."""
+    mounted = {mount.point for mount in _read_mounts(system)}
+    if not mounted:  # there is no /proc, so nothing is known
+        return None
+    listed = [fields[1] for fields in _read_table(system / "etc/fstab") if fields[1:] and fields[1].startswith("/")]
+    points = {Path(os.path.realpath(point)) for point in listed} - mounted - {Path("/")}
+    return next(filter(Path(os.path.realpath(path)).is_relative_to, sorted(points)), None)
+
+
+def list_unencrypted(directory: Path, system: Path = Path("/")) -> list[str]:
+    """Return the places that can hold a directory's secrets and are not visibly encrypted.
+
+    These are the directory itself, its entries if they are on other volumes, and swap space.
+    """
+    mounts = _read_mounts(system)
+    if _is_path_encrypted(directory, mounts, system):
+        entries = sorted(entry for entry in directory.glob("*") if entry.is_dir())
+        places = [str(entry) for entry in entries if not _is_path_encrypted(entry, mounts, system)]
+    else:
+        places = [str(directory)]
+    for name, kind, *_ in _read_table(system / "proc/swaps")[1:]:
+        if kind == "file":
+            is_safe = _is_path_encrypted(Path(name), mounts, system)
+        else:
+            is_in_memory = name.startswith("/dev/zram")
+            is_safe = is_in_memory or _is_device_encrypted(_find_named_device(name, system))
+        if not is_safe:
+            places.append(f"the swap space {name}")
+    return places
+
+
+def _is_path_encrypted(path: Path, mounts: list[_Mount], system: Path) -> bool:
+    real = Path(os.path.realpath(path))
+    # The table is in the order of mounting, and a later mount hides an earlier one.
+    mount = next((mount for mount in reversed(mounts) if real.is_relative_to(mount.point)), None)
+    if mount is None:
+        return False
+    if mount.file_system != "btrfs":
+        return _is_device_encrypted(system / "sys/dev/block" / mount.device_number)
+    # Btrfs reports no real device number, and can span several devices.
+    name = _find_named_device(mount.source, system).name
+    devices = [device for own in system.glob(f"sys/fs/btrfs/*/devices/{name}") for device in own.parent.iterdir()]
+    return bool(devices) and all(map(_is_device_encrypted, devices))
+
+
+def _find_named_device(name: str, system: Path) -> Path:
+    return system / "sys/class/block" / Path(os.path.realpath(system / name.lstrip("/"))).name
+
+
+def _is_device_encrypted(device: Path) -> bool:
+    """Return whether a block device in sysfs encrypts, or lies only on devices that do, as with LVM or RAID."""
+    uuid = _read_table(device / "dm/uuid")
+    if uuid and uuid[0][0].startswith(_ENCRYPTED_DEVICE_UUID_PREFIXES):
+        return True
+    lower = list(device.glob("slaves/*"))
+    return bool(lower) and all(map(_is_device_encrypted, lower))
+
+
+def _read_mounts(system: Path) -> list[_Mount]:
+    """Return the mounts of this process; proc_pid_mountinfo(5) describes the fields."""
+    mounts = []
+    for fields in _read_table(system / "proc/self/mountinfo"):
+        file_system, source, *_ = fields[fields.index("-") + 1 :]
+        mounts.append(_Mount(Path(fields[4]), fields[2], source, file_system))
+    return mounts
+
+
+def _read_table(file: Path) -> list[list[str]]:
+    """Return the fields of each line that is no comment; nothing if the file cannot be read."""
+    try:
+        lines = file.read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return []
+    rows = [line.split() for line in lines if line.strip() and not line.lstrip().startswith("#")]
+    return [[_OCTAL_ESCAPE_PATTERN.sub(lambda match: chr(int(match[1], 8)), field) for field in row] for row in rows]

@@ -1,0 +1,228 @@
+"""A production host says what it lacks and which options it did not follow, and the advised commands work."""
+
+import hashlib
+import json
+import os
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from keystead.admin.provision.unapplied_options import OPTIONS_OF_THE_RUN
+from keystead.admin.status.readiness import list_missing_items
+from keystead.cli.app import build_cli, run_cli
+from keystead.core.domain.quorum import QuorumRules
+from keystead.core.domain.state import Permission
+from keystead.host import volumes
+from keystead.host.config import production
+from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.endpoint import build_client_environment, read_endpoint_file
+from keystead.host.listener import load_tls_context
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus
+from keystead.persistence.domain_directory import publish_genesis_document
+from tests.acceptance.production_hosts import ProductionHost
+from tests.certificates import create_localhost_certificate
+from tests.simulators.parties import Parties, make_person, make_quorum_rule
+from tests.unit.admin.test_host_services import read_all, read_configurations
+
+ADA = make_person("ada")
+ADA_KEY = ADA.key.dump()
+IDENTITY = make_person("identity", Permission.IDENTIFY)
+PUBLIC = "--host 0.0.0.0 --port 443 --tls-name keys.example"
+STORAGE = "--object-store https://s3.example --object-store-credentials access-key"
+Capture = pytest.CaptureFixture[str]
+
+
+class Host:
+    """A host below a directory. Its data is complete, so ``keystead init`` starts no process."""
+
+    def __init__(self, name: str = "host") -> None:
+        self.root = ProductionHost(Path(name).absolute()).root
+        self.state = self.root / "var/lib/keystead"
+        self.incoming = self.state / production.INSTALL_STAGING_DIRECTORY
+        directory = DataDirectory(self.incoming)
+        directory.prepare()
+        directory.begin_initialization()
+        parties = Parties([ADA, IDENTITY], ["module-1", "module-2"], QuorumRules(make_quorum_rule(1, ADA)))
+        publish_genesis_document(HostDisk(self.incoming / "domain", public=True), parties.genesis)
+        HostDisk(self.incoming / "cryptography").write("operator_key", b"")
+        HostDisk(self.incoming / "operator").write("operator_key", ADA_KEY)
+        directory.complete_initialization(Installation("123456789012", "eu-central-1", parties.state.domain.hex()))
+
+    def run(self, command: str) -> int:
+        return run_cli([*shlex.split(command), "--root", str(self.root)])
+
+    def init(self, options: str = "") -> "Host":
+        if "--object-store" in options and self.incoming.exists():
+            HostDisk(self.incoming / "storage").write("operator_key", ADA_KEY)
+        assert self.run(f"init --operator-key ada {options}") == 0
+        return self
+
+    def list_missing(self) -> dict[str, str]:
+        items = list_missing_items(self.state, read_endpoint_file(self.state), None)
+        return {item.name: item.next_step for item in items}
+
+
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(volumes, "list_unencrypted", lambda data: [str(data)])
+    Path("access-key").write_text("id\nsecret\n")
+
+
+def run_advised(advice: str, **values: str) -> int:
+    command = advice[advice.rindex("keystead host ") :]
+    return run_cli([values.get(word.replace("-", "_"), word) for word in shlex.split(command)[1:]])
+
+
+@pytest.mark.parametrize("services", ["", f"--identity {STORAGE}"])
+def test_tls_added_later_gives_the_same_host(services: str) -> None:
+    later, at_once = Host("later").init(services), Host("at-once").init(f"{services} {PUBLIC}")
+    assert later.run(f"host endpoint {PUBLIC}") == 0
+    assert read_configurations(later.root) == read_configurations(at_once.root)
+    for configuration in read_configurations(later.root).values():
+        if "tls_cert" in configuration:
+            load_tls_context(*(f"{later.root}{configuration[name]}" for name in ("tls_cert", "tls_key")))
+    environment = build_client_environment(later.state)
+    assert environment["AWS_ENDPOINT_URL_KMS"] == "https://keys.example:443"
+    assert environment["AWS_CA_BUNDLE"] == str(later.root / "etc/keystead/tls.pem")
+
+
+def test_a_certificate_is_replaced_only_for_other_names() -> None:
+    host = Host().init(PUBLIC)
+    before = read_all(host.root / "etc")
+    assert host.run(f"host endpoint {PUBLIC}") == 0
+    assert read_all(host.root / "etc") == before
+    assert host.run("host endpoint --tls-name other.example") == 0
+    assert read_endpoint_file(host.state).url == "https://other.example:443"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--host 0.0.0.0",
+        "--host ''",
+        "--port 7690",
+        "--tls-name https://keys.example",
+        "--tls-cert /missing.pem --tls-key /missing.key",
+        "--tls-cert /missing.pem",
+        "--identity-tls-key /missing.key",
+    ],
+)
+def test_an_endpoint_that_would_not_work_changes_nothing(options: str) -> None:
+    host = Host().init("--identity")
+    before = read_all(host.root)
+    assert host.run(f"host endpoint {options}") != 0
+    assert read_all(host.root) == before
+
+
+def test_the_urls_follow_a_configuration_that_was_edited() -> None:
+    host = Host().init()
+    certificate, key = (path.relative_to(host.root) for path in create_localhost_certificate(host.root))
+    file = host.root / "etc/keystead/cryptography.toml"
+    file.write_text(f'tls_cert = "/{certificate}"\ntls_key = "/{key}"\nport = 8443\n{file.read_text()}')
+    assert re.fullmatch(r"https://.*:8443", read_endpoint_file(host.state).url)
+    file.write_text("damaged")
+    assert read_endpoint_file(host.state).url == "http://127.0.0.1:7600"
+
+
+def test_a_repeated_init_names_the_commands_that_apply_its_options(capsys: Capture) -> None:
+    host = Host().init()
+    options = f"{PUBLIC} --events --cores 3 --issuer-host issuer.example --audit-archive syslog+tls://logs {STORAGE}"
+    before = read_all(host.root)
+    capsys.readouterr()
+    host.init(options)
+    assert read_all(host.root) == before
+    for advice in re.findall("to apply: (.*)", capsys.readouterr().err):
+        assert run_advised(advice) == 0
+    capsys.readouterr()
+    host.init(options)
+    assert "not applied" not in capsys.readouterr().err
+
+
+def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> None:
+    host = Host().init()
+    Path("hsm.toml").write_text('library = "access-key"\ntoken = "t"\npin_file = "access-key"\n')
+    for name in ("a", "b", "c"):
+        (host.root / name).mkdir()
+        create_localhost_certificate(host.root / name)
+    files = [path.name for path in create_localhost_certificate(Path())]
+    certificates = " ".join(
+        f"--{prefix}tls-cert /{name}/{files[0]} --{prefix}tls-key /{name}/{files[1]}"
+        for prefix, name in (("", "a"), ("identity-", "b"), ("kmip-", "c"))
+    )
+    lines = (
+        f"{PUBLIC} --events --cores 3 --issuer-host i.example --audit-archive /archive --audit-keep 1 {STORAGE}",
+        "--operator-key ben --quorum 2 --account-id 111122223333 --name a --address a:1 --modules 3 --no-strict",
+        f"--identity --identity-name a --kmip --kmip-port 1 {certificates} --device hsm.toml --device hsm.toml",
+        "--kmip --kmip-tls-name a --database postgresql://k@db/k --database-password-file access-key --credentials c",
+    )
+    named = set()
+    for line in lines:
+        capsys.readouterr()
+        host.init(f"{line} --json")
+        named |= set(json.loads(capsys.readouterr().out)["unapplied_options"])
+    options = {option.opts[0] for option in build_cli("init").commands["init"].params}
+    # That option is checked against the programs of this machine before it is compared.
+    assert named == options - OPTIONS_OF_THE_RUN - {"--own-database"}
+
+
+def test_options_that_existing_data_cannot_follow_are_named(capsys: Capture) -> None:
+    Host().init("--modules 5 --port 443")
+    assert re.findall("not applied.*: (.*)", capsys.readouterr().err) == ["--modules"]
+
+
+def test_a_trial_keeps_its_events_and_roles(capsys: Capture) -> None:
+    host = Host()
+    HostDisk(host.incoming / "identity").write("operator_key", IDENTITY.key.dump())
+    HostDisk(host.incoming / "events").write("index", b"")
+    HostDisk(host.incoming / "kmip").write("operator_key", b"")
+    assert {"identity", "events"} <= read_configurations(host.init().root).keys()
+    assert "keystead host add-service kmip" in capsys.readouterr().err
+
+
+def test_each_thing_that_a_host_lacks_goes_away_with_its_command(capsys: Capture) -> None:
+    host = Host().init()
+    assert "a copy of the disk can yield" in capsys.readouterr().err
+    missing = host.list_missing()
+    assert list(missing) == ["tls", "disk-encryption", "audit-archive", "operator-key"]
+    digest = hashlib.sha256(Path("ada").read_bytes()).hexdigest()
+    for name, advice in missing.items():
+        assert run_advised(advice, NAME="keys.example", DIRECTORY_OR_URL="/archive", DIGEST=digest) == 0
+        assert name not in host.list_missing()
+    assert (host.root / "archive").is_dir()
+    assert host.run("host declare-encryption --withdraw") == 0
+    assert list(host.list_missing()) == ["disk-encryption"]
+
+
+def test_an_operator_key_is_deleted_only_if_its_copy_is_good() -> None:
+    host = Host().init()
+    key = Path("ada").read_bytes()
+    HostDisk(host.state / "identity").write("operator_key", IDENTITY.key.dump())
+    Path("link").symlink_to("ada")
+    for path, copy in (
+        (Path("ada"), key[:-1]),
+        (Path("link"), key),
+        (Path("access-key"), Path("access-key").read_bytes()),
+        (host.state / "identity/operator_key", (host.state / "identity/operator_key").read_bytes()),
+    ):
+        command = f"host remove-operator-key {path} --copy-sha256 {hashlib.sha256(copy).hexdigest()}"
+        assert host.run(command) == ExitStatus.REFUSED
+        assert path.exists()
+    os.link("ada", "copy")
+    assert host.run(f"host remove-operator-key ada --copy-sha256 {hashlib.sha256(key).hexdigest()}") == 0
+    assert not Path("ada").exists()
+    assert Path("copy").read_bytes() == key
+
+
+@pytest.mark.parametrize("command", ["init --operator-key ada", "host endpoint", "host add-service events"])
+def test_a_host_without_its_volume_is_not_taken_for_a_new_one(command: str, capsys: Capture) -> None:
+    host = Host().init()
+    shutil.rmtree(host.state)
+    (host.state / "module-1").mkdir(parents=True)
+    assert host.run(command) == ExitStatus.NOT_FOUND
+    assert "may be locked or not mounted" in capsys.readouterr().err
+    assert not read_all(host.state)
