@@ -38,7 +38,7 @@ def build_image(folder: Path, release: int, revision: str | None = None) -> Disk
     _CACHE.mkdir(parents=True, exist_ok=True)
     with (_CACHE / f"{codename}.lock").open("w") as lock, TemporaryDirectory(prefix="keystead-source-") as temporary:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        system = _bootstrap(codename)
+        system = bootstrap(codename)
         source = REPOSITORY if revision is None else _export(revision, Path(temporary))
         commands = _read_installation_commands(source)
         # Other commands get another disk, which has no packages left over from these.
@@ -53,7 +53,7 @@ def build_image(folder: Path, release: int, revision: str | None = None) -> Disk
             digest = resolve_revision(revision)
         if not stamp.exists() or stamp.read_text() != digest:
             stamp.unlink(missing_ok=True)
-            _run_with_network(disk, f"{_PREPARE_SYSTEM_SCRIPT}\ncd {images.CHECKOUT}\n{commands}")
+            run_with_network(disk, f"{_PREPARE_SYSTEM_SCRIPT}\ncd {images.CHECKOUT}\n{commands}")
             stamp.write_text(digest)
         subprocess.run(["cp", "--archive", disk.folder, folder], check=True)
     return Disk(folder, system=system)
@@ -65,7 +65,9 @@ def resolve_revision(revision: str) -> str:
     return subprocess.check_output(command, cwd=REPOSITORY, text=True).strip()
 
 
-def _bootstrap(codename: str) -> Path:
+def bootstrap(codename: str) -> Path:
+    """Return the cached root file system of a minimal Debian release."""
+    _CACHE.mkdir(parents=True, exist_ok=True)
     system, unfinished = _CACHE / codename, _CACHE / f"{codename}.unfinished"
     if not system.exists():
         options = ("--quiet", "--variant=apt", f"--include={_BASE_PACKAGES}", "--dpkgopt=force-unsafe-io")
@@ -91,7 +93,8 @@ def _read_installation_commands(source: Path) -> str:
     return "\n".join([installation, *preparation]).replace(" && ", "\n")
 
 
-def _run_with_network(disk: Disk, commands: str) -> None:
+def run_with_network(disk: Disk, commands: str) -> None:
+    """Run commands on a disk, with the network of the test machine."""
     group = ControlGroup()
     container = disk.build_container_command(
         "--resolv-conf=replace-host",

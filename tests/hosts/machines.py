@@ -74,6 +74,11 @@ class Disk:
         script = " && ".join([*self._list_mount_commands(root), f"exec {shlex.join(container)}"])
         return ["setpriv", "--pdeathsig=TERM", "unshare", "--mount", "sh", "-c", script]
 
+    def build_mounted_command(self, script: str) -> list[str]:
+        """Return the command that runs a script of the test machine in the root directory of this disk."""
+        root = self.folder / "mounted"
+        return ["unshare", "--mount", "sh", "-c", " && ".join([*self._list_mount_commands(root), f"cd {root}", script])]
+
     def _list_mount_commands(self, root: Path) -> list[str]:
         return [
             self._build_overlay_command("files", self.system or self.folder / "empty", root),

@@ -62,7 +62,7 @@ class Host:
         return self
 
     def list_missing(self) -> dict[str, str]:
-        items = list_missing_items(self.state, read_endpoint_file(self.state), None)
+        items = list_missing_items(self.state, read_endpoint_file(self.state), has_proved_backup=True)
         return {item.name: item.next_step for item in items}
 
 

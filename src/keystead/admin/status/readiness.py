@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import disk_encryption, existing_host, operator_keys
 from keystead.errors import OperatorError
@@ -23,7 +24,7 @@ class MissingItem(msgspec.Struct, frozen=True):
     next_step: str
 
 
-def list_missing_items(data: Path, endpoint: Endpoint, backup: MissingItem | None) -> list[MissingItem]:
+def list_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> list[MissingItem]:
     """Return what the host of an absolute data directory lacks; nothing unless it is a production host."""
     configuration = production.find_configuration_directory(data)
     if endpoint.isolation != SEPARATE_USERS_ISOLATION or configuration is None:
@@ -36,8 +37,9 @@ def list_missing_items(data: Path, endpoint: Endpoint, backup: MissingItem | Non
         missing.append(MissingItem("tls", "there is no TLS, so only clients on this host can connect", command))
     if exposure := disk_encryption.describe_exposure(data):
         missing.append(MissingItem("disk-encryption", exposure, disk_encryption.suggest_encryption(root)))
-    if backup is not None:
-        missing.append(backup)
+    if not has_proved_backup:
+        what = "no backup has been proved to restore, so the keys can be lost with this host"
+        missing.append(MissingItem("backup", what, format_backup_command(data)))
     has_archiver = (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists()
     if not has_archiver and not existing_host.is_in_containers(root):  # which have no archiver
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"

@@ -1,0 +1,60 @@
+"""Follows ``disk-encryption.md`` on a virtual machine with a TPM."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.hosts import pages
+from tests.hosts.virtual_machines import VirtualMachine, build_root_disk
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
+
+PAGE = "disk-encryption.md"
+WAIT_FOR_KEYS = "for _ in $(seq 60); do keystead status && exit; sleep 1; done; exit 1"
+
+
+def read_script(heading: str) -> str:
+    return "\n".join(pages.read_commands(PAGE, heading))
+
+
+@pytest.fixture
+def machine() -> Iterator[VirtualMachine]:
+    with TemporaryDirectory(prefix="keystead-vm-") as name:
+        build_root_disk(Path(name), read_script("Install the tools"))
+        machine = VirtualMachine(Path(name))
+        try:
+            yield machine
+        finally:
+            machine.lose_power()
+
+
+def test_the_volume_opens_only_with_its_tpm_or_its_recovery_key(machine: VirtualMachine) -> None:
+    machine.boot(tpm="own")
+    recovery_key = re.findall(r"(?:[a-z]{8}-){7}[a-z]{8}", machine.run(read_script("Create the volume")))[0]
+    assert "no encryption is visible" not in machine.run("keystead init --operator-key key --no-strict --start")
+    domain = machine.run("cat /var/lib/keystead/module-1/pin; sync").strip()
+    machine.lose_power()
+    assert domain.encode() not in machine.data_disk.read_bytes()
+
+    machine.boot(tpm="own")
+    assert "no encryption is visible" not in machine.run(WAIT_FOR_KEYS)
+    machine.lose_power()
+
+    machine.boot(tpm="another")
+    assert machine.try_run("systemctl start systemd-cryptsetup@keystead")[0]
+    for command in ("keystead status", "keystead init --operator-key key"):
+        status, printed = machine.try_run(command)
+        assert status
+        assert "locked or not mounted" in printed
+    assert not machine.run("find /var/lib/keystead -type f")
+
+    recovering = read_script("Unlock with the recovery key")
+    typing = {"cryptsetup open": f"echo {recovery_key} | cryptsetup open"}
+    machine.run(f"export PASSWORD={recovery_key}\n{pages.substitute(recovering, typing)}")
+    assert domain[:16] in machine.run(f"sync; {WAIT_FOR_KEYS}")
+    machine.lose_power()
+    machine.boot(tpm="another")
+    machine.run(WAIT_FOR_KEYS)
