@@ -1,9 +1,9 @@
-"""The check of docs/how-to/post-quantum-tls.md, with an OpenSSL that is recent on every test machine."""
+"""The check of docs/how-to/tls.md, with an OpenSSL that is recent on every test machine."""
 
 from tests.acceptance.test_other_clients import BIN
 from tests.hosts import pages
 
-PAGE = "post-quantum-tls.md"
+PAGE = "tls.md"
 _OPENSSL = BIN.parent / "programs" / "bin" / "openssl"
 (_COMMAND,) = pages.read_commands(PAGE, "Check the front end")
 POST_QUANTUM_CHECK_COMMAND = pages.substitute(_COMMAND, {"openssl ": f"{_OPENSSL} "}) + " 2>&1"

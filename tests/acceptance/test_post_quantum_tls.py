@@ -1,4 +1,4 @@
-"""docs/how-to/post-quantum-tls.md on this machine's Python. tests/containers follows the page with the image."""
+"""docs/how-to/tls.md on this machine's Python. tests/containers follows the page with the image."""
 
 import subprocess
 from pathlib import Path

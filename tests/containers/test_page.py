@@ -1,4 +1,4 @@
-"""docs/how-to/containers.md, post-quantum-tls.md and the container section of kmip.md, typed into Debian's Docker."""
+"""docs/how-to/containers.md, tls.md and the container section of kmip.md, typed into Debian's Docker."""
 
 import re
 import resource

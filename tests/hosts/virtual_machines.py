@@ -74,9 +74,11 @@ class VirtualMachine:
         wait_until((folder / "tpm.sock").exists)
         listener = self._running.enter_context(socket.create_server(str(folder / "agent.sock"), family=socket.AF_UNIX))
         listener.settimeout(_TIMEOUT_SECONDS)
-        accelerator = "-accel kvm -accel tcg" if Path("/dev/kvm").exists() else "-accel tcg"
+        # Inside a virtual machine without these flags, /dev/kvm can exist and yet run no ordinary kernel.
+        has_kvm = Path("/dev/kvm").exists() and {"vmx", "svm"} & set(Path("/proc/cpuinfo").read_text().split())
+        accelerator = "-accel kvm -cpu host" if has_kvm else "-accel tcg -cpu Nehalem"
         self._start(
-            f"qemu-system-x86_64 {accelerator} -cpu max -m 2G -nodefaults -display none -serial file:console.log"
+            f"qemu-system-x86_64 {accelerator} -m 2G -nodefaults -display none -serial file:console.log"
             " -kernel vmlinuz -initrd initrd.img -append 'root=/dev/vda rw console=ttyS0 quiet'"
             " -drive file=root.img,format=raw,if=virtio -drive file=data.img,format=raw,if=virtio"
             " -chardev socket,id=tpm,path=tpm.sock -tpmdev emulator,id=tpm,chardev=tpm -device tpm-tis,tpmdev=tpm"

@@ -16,7 +16,7 @@ from keystead.admin.backup.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.lost_changes import check_for_lost_changes
-from keystead.admin.status import database_servers, next_steps, service_checks
+from keystead.admin.status import database_servers, next_steps, readiness, service_checks
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.next_steps import Problem
 from keystead.core import emergency_mode, metrics
@@ -39,6 +39,7 @@ from keystead.host.endpoint import (
     format_principal_command,
     read_endpoint_file,
 )
+from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
 from keystead.output import manual
 from keystead.output.formatting import create_console, create_table, format_command, format_time
@@ -113,6 +114,10 @@ class StatusReport(msgspec.Struct, frozen=True):
     """None if this host has no continuous backup, or if its coordinator does not respond."""
     emergency_mode_until: str = ""
     """When this host's emergency mode expires; empty if it is off."""
+    missing: list[readiness.MissingItem] = []
+    """What a production host still lacks."""
+    declared_disk_encryption: str = ""
+    """The encryption that the operator has declared, and that the host cannot see."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -198,6 +203,8 @@ async def _collect_status(data: Path) -> StatusReport:
         backup=backup,
         database_servers=servers,
         continuous_backup=continuous_backup,
+        missing=readiness.list_missing_items(Path.cwd(), endpoint, has_proved_backup=False),
+        declared_disk_encryption=read_setup_record(Path()).disk_encryption,
         emergency_mode_until=emergency_mode_until,
     )
 
@@ -579,10 +586,15 @@ def _print_status(report: StatusReport, data: Path) -> None:
 
 def _print_advice(report: StatusReport) -> None:
     console = create_console()
+    if report.declared_disk_encryption:
+        console.print(f"disks      declared encrypted, not verified: {report.declared_disk_encryption}")
     for problem in report.problems:
         console.print(problem.what, style="yellow")
         console.print(f"  next: {problem.next_step}", style="yellow")
     for warning in report.warnings:
         console.print(warning, style="yellow")
+    for item in report.missing:
+        console.print(f"missing: {item.what}", style="yellow")
+        console.print(f"  to do: {item.next_step}", style="yellow")
     for hint in manual.list_reading_hints(msgspec.json.encode(report).decode()):
         console.print(hint)
