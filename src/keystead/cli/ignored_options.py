@@ -54,7 +54,8 @@ def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]: 
     command, remaining = root, list(arguments)
     path: list[str] = []
     while command is not None:
-        context = typer.Context(command, resilient_parsing=True)
+        # A command remembers its help option, so the context needs the settings that name it.
+        context = typer.Context(command, resilient_parsing=True, **root.context_settings)
         _, remaining, order = command.make_parser(context).parse_args(remaining)
         typed = [option for option in order if option.opts[0].startswith("-")]
         for option in dict.fromkeys(typed):

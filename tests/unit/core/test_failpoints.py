@@ -87,6 +87,7 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "admin/provision/database_users.py",
         "admin/provision/database_setup.py",
         "admin/provision/install_files.py",
+        "admin/provision/operator_keys.py",  # an operator's file
         "admin/provision/production_host.py",
         "admin/provision/service_files.py",
         "admin/repository/recovery_safeguards.py",

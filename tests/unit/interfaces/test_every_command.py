@@ -45,6 +45,9 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host password": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host emergency on": (("--expires", "8d"), ExitStatus.USAGE),
     "host emergency off": ((), ExitStatus.NOT_FOUND),
+    "host endpoint": (("--port", "443", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host declare-encryption": (("", "--root", "nowhere"), ExitStatus.USAGE),
+    "host remove-operator-key": (("none", "--copy-sha256", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (
         ("--object-store", "https://s3.example", "--object-store-credentials", "none", "--root", "nowhere"),
