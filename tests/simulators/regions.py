@@ -97,6 +97,10 @@ class RegionInMemory:
         """Notify the modules of the metadata records that were written."""
         self.front_end.announce_written_metadata(*heads)
 
+    async def report_unstored_change(self, ticket: str, code: str) -> None:
+        """Report a failed change to the modules."""
+        self.front_end.report_unstored_change(ticket, code)
+
     def _execute(self, item: WorkItem) -> WorkItemResult:
         self._check_is_up()
         (outcome,) = self.front_end.submit(self.tamper(item))

@@ -35,6 +35,7 @@ from keystead.key_requests.last_uses import LastUseWriter
 from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
+from keystead.key_requests.unstored_changes import UnstoredChangeReporter
 from keystead.transport.replies import ensure_task
 
 MAX_WRITE_ATTEMPTS: Final = 8
@@ -69,6 +70,7 @@ class KeyStoreRelay:
         self.submit = modules.submit
         """Sends a request to a module, and returns the outcome. See also ``relay_requests_to_key_store``."""
         self.broadcast_committed_metadata = modules.broadcast_committed_metadata
+        self.unstored_changes = UnstoredChangeReporter(modules)
 
     async def relay_requests_to_key_store(
         self, item: WorkItem, voucher: bytes, outcome: WorkItemResult
@@ -136,6 +138,11 @@ class RequestExecutor:
         """The number of each account's requests that wait for a module."""
         self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata)
 
+    @property
+    def unstored_changes(self) -> UnstoredChangeReporter:
+        """Corrects the audit trails of this region's modules when a change fails."""
+        return self._modules.unstored_changes
+
     def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
         """Return a copy of this executor whose key loader, security module client and database writers are traced.
 
@@ -186,7 +193,7 @@ class RequestExecutor:
                     or await self._are_records_durable(admitted, located)
                 )
             else:
-                is_done = await self._write(admitted, outcome.change)
+                is_done = await self._write(admitted, outcome, outcome.change)
             if is_done:
                 is_first = outcome.code == PARTIAL_BATCH_STATUS_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
@@ -261,8 +268,8 @@ class RequestExecutor:
             if not self._waiting[account]:
                 del self._waiting[account]
 
-    async def _write(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
-        """Write a change to the database, and return False if the request must be retried.
+    async def _write(self, admitted: AdmittedRequest, outcome: WorkItemResult, change: KeyTransaction) -> bool:
+        """Write an outcome's change to the database, and return False if the request must be retried.
 
         If the change only updates a key's last-used time, a failure is ignored.
         """
@@ -270,7 +277,12 @@ class RequestExecutor:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
             # that it needs.
             is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
-            return is_admitted and await self._write_change(change, admitted.operation)
+            async with self.unstored_changes.report_errors(outcome):
+                is_stored = is_admitted and await self._write_change(change, admitted.operation)
+            if not is_stored:
+                error_code = "ConflictException" if is_admitted else "ThrottlingException"
+                await self.unstored_changes.report_refusal(outcome, error_code)
+            return is_stored
         await self._last_uses.apply(change)
         return True
 

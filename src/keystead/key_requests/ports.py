@@ -28,6 +28,9 @@ class SecurityModules(Protocol):
         The modules then start to use the new key material, and reject older metadata for the same keys.
         """
 
+    async def report_unstored_change(self, ticket: str, code: str) -> None:
+        """Have the module that issued the ticket record that its change was not stored. Never raises."""
+
 
 class StandbyDatabases(Protocol):
     """The database's standby servers, which serve reads while there is no primary. They may lack recent changes."""

@@ -54,7 +54,7 @@ _SELECT_BUSIEST_KEYS: Final = f"""
         SELECT key, sum(events) AS total FROM counters
         WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_PLACEHOLDER_FOR_ALL_KEYS}
             AND {_FILTER_CONDITION_SQL}
-        GROUP BY key ORDER BY total DESC LIMIT {MAX_RANKING_ENTRIES}
+        GROUP BY key HAVING total > 0 ORDER BY total DESC LIMIT {MAX_RANKING_ENTRIES}
     ) AS busiest CROSS JOIN counted_keys ON account = :account AND counted_keys.key = busiest.key ORDER BY total DESC
 """  # noqa: S608 - only constants
 
@@ -72,6 +72,7 @@ class EventTotals(msgspec.Struct, frozen=True):
 
 def update_counters(database: sqlite3.Connection, account: int, changes: Mapping[CounterKey, int]) -> None:
     """Add ``changes``, which may be negative, to an account's event counters; delete counters that reach zero."""
+    is_removal = sum(changes.values()) < 0
     counters = [
         (account, slot, _hash_key(arn), *properties, change) for (slot, arn, *properties), change in changes.items()
     ]
@@ -93,7 +94,7 @@ def update_counters(database: sqlite3.Connection, account: int, changes: Mapping
     database.executemany(
         "DELETE FROM counters WHERE (account, slot, key, caller, operation, has_error, session, events) "
         "= (?, ?, ?, ?, ?, ?, ?, 0)",
-        [counter[:-1] for counter, change in zip(counters, changes.values(), strict=True) if change < 0],
+        [counter[:-1] for counter, change in zip(counters, changes.values(), strict=True) if change <= 0 or is_removal],
     )
     database.executemany(
         "DELETE FROM counted_keys WHERE account = ? AND key = ? AND events = 0",
@@ -128,7 +129,7 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
         for caller, operation, has_error, events, _ in rows:
-            if events:
+            if events > 0:  # negative if a change was corrected in the slot after its own
                 period[has_error] += events
                 callers[caller] += events
                 operations[operation] += events

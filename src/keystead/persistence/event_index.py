@@ -22,7 +22,7 @@ from keystead.core.audit.blocks import (
     HashChainHead,
     compute_account_digest,
 )
-from keystead.core.audit.event_counts import CounterKey, iter_counters
+from keystead.core.audit.event_counts import CounterKey, count_records
 from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import iter_entries
 from keystead.core.ports import LogDiskUsage
@@ -195,7 +195,7 @@ class EventIndex:
                     "INSERT INTO attributes VALUES (?, ?, ?)",
                     [(account, number, before) for number in _hash_attributes(module, uses)],
                 )
-                counted[account].update(iter_counters(uses))
+                counted[account].update(count_records(uses))
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
             self._database.execute(
@@ -317,7 +317,7 @@ class EventIndex:
             changes = Counter[CounterKey]()
             for before, content in rows:
                 uses = ACCOUNT_RECORDS_CODEC.decode(content)
-                changes.update(iter_counters(uses))
+                changes.update(count_records(uses))
                 if any(use.code for use in uses.uses):  # version 1 did not index the attribute HasError
                     self._database.executemany(
                         "INSERT OR IGNORE INTO attributes VALUES (?, ?, ?)",
@@ -361,7 +361,7 @@ class EventIndex:
                 self._database.execute("DELETE FROM uses WHERE id = ?", (number,))
                 self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
                 if before >= uncounted:
-                    counted[account].subtract(iter_counters(uses))
+                    counted[account].subtract(count_records(uses))
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
 

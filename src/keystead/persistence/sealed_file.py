@@ -79,6 +79,8 @@ class SealedFile:
         """The key ID from the last header that was read, and its key."""
         self.publish: Callable[[bytes, int], None] = lambda _sealed, _generation: None
         """Called with each new file, and its generation or 0, before it is stored. If it raises, nothing changes."""
+        self.on_write_error: Callable[[], None] = lambda: None
+        """Called if a file was published, but could not be stored on this host."""
         self.validate: Callable[[bytes], object] = lambda _content: None
         """Called with the content of each file from another host. If it raises, nothing changes."""
         if self.ciphertext is None and not any(map(disk.read, list_key_file_names(name))):
@@ -256,7 +258,11 @@ class SealedFile:
     def save_sealed(self, sealed: bytes) -> None:
         """Durably write already encrypted content to the file, after passing it to the ``publish`` callback."""
         self.publish(sealed, self.parse_generation_number(sealed))
-        self._disk.write(format_sealed_file_name(self._name), sealed)
+        try:
+            self._disk.write(format_sealed_file_name(self._name), sealed)
+        except OSError:
+            self.on_write_error()
+            raise
         self._last_content = sealed
 
     def _seal(self, content: bytes, key: Secret, header: bytes) -> bytes:

@@ -41,6 +41,8 @@ NEED_NO_SIGNATURE = {
     messages.AttestDestruction,
     # spec/format-level.md, section 5
     messages.UseFormatLevel,
+    # The ticket shows that the sender submitted the request.
+    messages.ReportUnstoredChange,
 }
 
 

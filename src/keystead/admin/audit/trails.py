@@ -1,7 +1,7 @@
 """``keystead audit``: prints the audit trails of a host, and verifies that they are complete and unchanged."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -19,6 +19,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
+from keystead.core.audit.unstored_changes import apply_corrections
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.store import AuditTrailPosition
@@ -303,10 +304,18 @@ def show_audit_records(
     audit_filter = parse_filter(options, system.HostClock().now())
     trails = find_trails(data, directories, archive)
     entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
+    selected = select_entries(entries, audit_filter)
     format_entry = events.format_event_line if as_json else _format_entry
-    if terminal.stream_lines(format_entry(entry) for entry in entries if audit_filter.matches(entry)):
+    if terminal.stream_lines(format_entry(entry) for entry in selected):
         require_intact_trails(trails)
     return terminal.ExitStatus.DONE
+
+
+def select_entries(entries: Iterable[AuditEntry], audit_filter: AuditFilter) -> Iterator[AuditEntry]:
+    """Yield the matching entries, with the final outcome of each change."""
+    # Corrections need a minute of entries in memory, so the criteria that they cannot affect come first.
+    by_request = msgspec.structs.replace(audit_filter, until=None, failed=False)
+    return filter(audit_filter.matches, apply_corrections(filter(by_request.matches, entries)))
 
 
 def verify_trails(

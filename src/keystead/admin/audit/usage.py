@@ -5,7 +5,13 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.audit.trails import AuditFilterOptions, find_trails, parse_filter, require_intact_trails
+from keystead.admin.audit.trails import (
+    AuditFilterOptions,
+    find_trails,
+    parse_filter,
+    require_intact_trails,
+    select_entries,
+)
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import system, terminal
@@ -37,7 +43,7 @@ def show_request_counts(
     entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
     reports = [
         _build_report(*item)
-        for item in sorted(count_usage(filter(audit_filter.matches, entries)).items(), key=_get_group_key)
+        for item in sorted(count_usage(select_entries(entries, audit_filter)).items(), key=_get_group_key)
     ]
     if as_json:
         terminal.print_json(reports)

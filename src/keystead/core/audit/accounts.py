@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit import blocks
 from keystead.core.audit.blocks import AuditRecord, AuditRecordsForAccount, HashChainHead, RecordBlock
+from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
 
@@ -162,13 +163,13 @@ def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
 def _count_keys_caller_may_use(use: AuditRecord) -> int:
     """Return how many of an audit record's KMS keys, from the first on, are known to have passed authorization.
 
-    - All of them, if the request or any item of a batch succeeded.
+    - All of them, if the request or any item of a batch succeeded, or if the module approved an unstored change.
     - None, if the request failed with an error that can occur before authorization.
     - Only the first after any other error, because keys are authorized in order.
     """
     failures = [failure.partition(_BATCH_ITEMS_SEPARATOR) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])
-    if not use.code or 0 < failed_items < len(use.contexts):
+    if not use.code or is_correction(use.code) or 0 < failed_items < len(use.contexts):
         return len(use.keys)
     return 0 if all(code in _PRE_AUTHORIZATION_ERRORS for code, _, _ in failures) else 1
 

@@ -1,7 +1,7 @@
 """Counts audit events by time, key, caller and operation, and validates and sums the counts of event readers."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -11,6 +11,7 @@ from keystead.core.audit.accounts import list_key_arns_visible_to_caller
 from keystead.core.audit.blocks import AuditRecordsForAccount
 from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS, verify_signed_chain_head
 from keystead.core.audit.lookup import parse_user_name
+from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS, AuditTrailCounts, CountQuery
 from keystead.core.protocols.proof import decode_caller_claims
@@ -32,15 +33,20 @@ class CounterKey(NamedTuple):
     """The name of the role session; empty for other callers."""
 
 
-def iter_counters(records: AuditRecordsForAccount) -> Iterator[CounterKey]:
-    """Yield the counters to increment for these audit records: one per record, and one per KMS key in a record."""
+def count_records(records: AuditRecordsForAccount) -> Counter[CounterKey]:
+    """Return how these audit records change the counters. A record counts once, and once for each of its KMS keys."""
+    changes = Counter[CounterKey]()
     slot = records.time // TIME_SLOT_DURATION_MS
     for use in records.uses:
         account, caller, session, operation = _parse_caller_and_operation(records.standings[use.claims_index])
         # Counts must not reveal a key that the event itself hides.
         keys = list_key_arns_visible_to_caller(use, [records.keys[index] for index in use.keys], account)
         for arn in {"", *keys}:
-            yield CounterKey(slot, arn, caller, operation, bool(use.code), session)
+            counter = CounterKey(slot, arn, caller, operation, bool(use.code), session)
+            changes[counter] += 1
+            if use.code and is_correction(use.code):  # the change was counted as a success before
+                changes[counter._replace(has_error=False)] -= 1
+    return changes
 
 
 @lru_cache(1024)

@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Final
 
+from keystead.core.audit.unstored_changes import IDENTITY_CONFLICT_CODE, MAYBE_STORED_PREFIX
 from keystead.core.ports import LockableDirectory, Randomness
-from keystead.errors import ConflictError
+from keystead.errors import ConflictError, RepositoryError
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import MAX_FILE_GENERATION_NUMBER, SealedFile
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer, fetch_encrypted_file
@@ -15,7 +15,6 @@ from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.reconciling import IdentityStoreReconciler
 
-_CONFLICT_ERROR_CODE: Final = "ConcurrentModification"
 """The error code in the audit trail for a change that lost the race against another host's."""
 
 
@@ -93,11 +92,15 @@ def _install_change_hooks(
         try:
             publish(sealed, generation)
         except ConflictError:
-            recorder.record_failure(_CONFLICT_ERROR_CODE)
+            recorder.record_failure(IDENTITY_CONFLICT_CODE)
+            raise
+        except RepositoryError as error:
+            recorder.record_failure(MAYBE_STORED_PREFIX + type(error).__name__)
             raise
 
     credentials.set_before_write_hook(lambda stored: recorder.add_change_metadata_to_store(credentials.current, stored))
     credentials.file.publish = audit_and_publish
+    credentials.file.on_write_error = lambda: recorder.record_failure(f"{MAYBE_STORED_PREFIX}DiskError")
 
 
 def _publish_nothing(_sealed: bytes, _generation: int) -> None:

@@ -2,15 +2,20 @@
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
 
 from keystead.core import metrics
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.errors import FormatError
+from keystead.core.protocols.module_session.messages import ReportUnstoredChange, UnstoredChangeResponse
+from keystead.errors import FormatError, PeerUnavailable, Refusal
 from keystead.identifiers import DomainId
 from keystead.transport.modules.module_client import ModuleClient, ModuleClientListener
 from keystead.transport.modules.module_connection import ModuleConnection
 from keystead.transport.modules.session_keeper import OperatorIdentity, SessionRenewer, TrustedDomain
+
+_REPORT_TIMEOUT_SECONDS: Final = 1.0
 
 
 class ConnectedModules(ModuleClientListener):
@@ -70,9 +75,33 @@ class ConnectedModules(ModuleClientListener):
         """
         self._session_keeper.handle_rejected_session(session, in_use=self.live_count > 0)
 
+    async def report_unstored_change(self, ticket: str, code: str) -> None:
+        """Report an unstored change to all modules, and wait briefly until the one that made it has recorded that."""
+        report = ReportUnstoredChange(ticket, code)
+        calls = [
+            asyncio.ensure_future(_send_report(module.connection, report))
+            for module in self._modules
+            if module.connection is not None and module.connection.has_session
+        ]
+        try:
+            with suppress(TimeoutError):
+                for is_recorded in asyncio.as_completed(calls, timeout=_REPORT_TIMEOUT_SECONDS):
+                    if await is_recorded:
+                        return
+        finally:
+            for call in calls:
+                call.cancel()
+
     def _renew_connections(self) -> None:
         for module in self._modules:
             module.renew_connection()
+
+
+async def _send_report(connection: ModuleConnection, report: ReportUnstoredChange) -> bool:
+    try:
+        return await connection.call(report) == UnstoredChangeResponse(is_recorded=True)
+    except (PeerUnavailable, Refusal):
+        return False
 
 
 class ControlOnlyModuleSession(ConnectedModules):

@@ -133,6 +133,10 @@ class Installation:
 
     record_uses = MemoryKeyRepository.record_uses
 
+    async def report_unstored_change(self, ticket: str, code: str) -> None:
+        """Report a failed change to the module."""
+        self.front_end.report_unstored_change(ticket, code)
+
     async def apply(self, change: KeyTransaction, **options: bool) -> None:
         """Write a change, and then lose the confirmation if a test says so."""
         await self.repository.apply(change, **options)

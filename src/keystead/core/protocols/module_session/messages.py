@@ -218,6 +218,15 @@ class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22)
     after: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
+class ReportUnstoredChange(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """Has the module record that a change was not stored. Response: UnstoredChangeResponse."""
+
+    ticket: str
+    """The ``message`` of the outcome that contained the change."""
+    code: Annotated[str, msgspec.Meta(pattern=r"\A(?:Not|Maybe)Stored:[A-Za-z]{1,64}\Z")]
+    """The prefix is required, so that a front end cannot pass its report off as the module's own refusal."""
+
+
 class FindPendingReplication(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """Queries which of these multi-Region keys have unsent changes. Response: PendingReplicationResponse."""
 
@@ -438,6 +447,12 @@ class QueuedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, tag
     """
 
 
+class UnstoredChangeResponse(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """Whether this module knew the ticket, and has added the report to its audit trail."""
+
+    is_recorded: bool
+
+
 class PendingReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """Whether each key has unsent changes, in order; False for those that do not decrypt."""
 
@@ -512,6 +527,7 @@ Request: TypeAlias = (
     | ExportRandomKey
     | ImportRandomKey
     | ReadForwardedChanges
+    | ReportUnstoredChange
     | FindPendingReplication
     | WriteReplication
     | ApplyReplication
@@ -540,6 +556,7 @@ Response: TypeAlias = (
     | DiskSpace
     | KeyForDomainTokenResponse
     | QueuedKeyChangesResponse
+    | UnstoredChangeResponse
     | PendingReplicationResponse
     | ReplicationMessagesResponse
     | ApplyReplicationResponse

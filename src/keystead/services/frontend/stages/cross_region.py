@@ -44,16 +44,26 @@ class CrossRegionStage:
         ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other region already has a
         replica of the key.
         """
-        remote_request = await self._prepare_request_for_other_region(signed, admitted)
-        for regional_request in (remote_request, admitted):
-            request = replace(regional_request, replication_message=executed.outcome.replication_message)
-            try:
-                executed = await self._get_executor(regional_request.authenticated.region).execute(request)
-            except DuplicateError:
-                raise build_replica_exists_error() from None
-            if not executed.outcome.replication_message:
-                return executed
-        raise FormatError("the modules of two regions exchanged too many replication messages")
+        # The first module has recorded the request as successful, but the other region can still refuse it.
+        first = executed.outcome
+        unstored_changes = self._get_executor(admitted.authenticated.region).unstored_changes
+        async with unstored_changes.report_errors(first):
+            executed = await self._execute(await self._prepare_request_for_other_region(signed, admitted), executed)
+        if executed.outcome.code:
+            await unstored_changes.report_refusal(first, executed.outcome.code)
+        if executed.outcome.replication_message:
+            executed = await self._execute(admitted, executed)
+        if executed.outcome.replication_message:
+            raise FormatError("the modules of two regions exchanged too many replication messages")
+        return executed
+
+    async def _execute(self, admitted: AdmittedRequest, previous: ExecutedRequest) -> ExecutedRequest:
+        """Execute a request in its region, with the message from the other region's module."""
+        request = replace(admitted, replication_message=previous.outcome.replication_message)
+        try:
+            return await self._get_executor(admitted.authenticated.region).execute(request)
+        except DuplicateError:
+            raise build_replica_exists_error() from None
 
     async def _prepare_request_for_other_region(
         self, signed: AuthenticationRequest, admitted: AdmittedRequest

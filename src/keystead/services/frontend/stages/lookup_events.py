@@ -18,6 +18,7 @@ from keystead.core.audit.event_pages import (
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.audit.reading import AuditEntry
+from keystead.core.audit.unstored_changes import apply_corrections
 from keystead.core.domain.state import DomainState
 from keystead.core.operations.access.events import EventAuthorizationResponse, build_event_page_query
 from keystead.core.ports import Clock
@@ -109,8 +110,9 @@ class LookupEventsStage:
         if any(trail.entries or trail.has_more for trail in found):
             latest = entries[-1].time if entries else latest
             next_token = encode_page_token(query, latest, tuple([trail.next_cursor for trail in found]))
+        corrected = list(apply_corrections(reversed(entries)))
         return extension.LookupEventsResponse(
-            events=[_format_event(entry, query.account) for entry in entries],
+            events=[_format_event(entry, query.account) for entry in reversed(corrected)],
             next_token=next_token,
             complete_since=completeness.since,
             complete_until=completeness.until,

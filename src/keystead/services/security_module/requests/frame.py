@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
 from keystead.core.audit.blocks import RecordBlock
+from keystead.core.audit.unstored_changes import MIN_FORMAT_LEVEL_FOR_CORRECTIONS
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
@@ -49,6 +50,7 @@ from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
+from keystead.services.security_module.requests.corrections import CorrectableChanges
 from keystead.services.security_module.requests.forwarded import PendingKeyUpdateQueue
 from keystead.services.security_module.requests.new_material import KeyMaterialCommitTracker
 from keystead.services.security_module.requests.records import (
@@ -58,6 +60,7 @@ from keystead.services.security_module.requests.records import (
 )
 from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
+    AuthenticatedRequest,
     DecodedRequest,
     ExternalPartyInterfaces,
     RequestDependencies,
@@ -150,6 +153,8 @@ class RequestExecutor:
         self._rollback_guard = RollbackGuard()
         self._material_guard = KeyMaterialCommitTracker()
         self._record = record
+        self._format_level = vault.permitted_level
+        self.correctable_changes = CorrectableChanges(record)
         self.forwarded_changes = PendingKeyUpdateQueue()
         """Changes that the coordinator must store for services without write access."""
         self._unlogged_refusals: Counter[tuple[str, str]] = Counter()
@@ -232,11 +237,26 @@ class RequestExecutor:
             if block is not None:
                 self._record(block)
             self._queue_writes_of_forwarded_requests(with_keys, outcomes)
+            self._add_tickets_to_changes(verified, with_keys, outcomes, now)
             return encode_response_frame(ResponseFrame(tuple(outcomes)))
         finally:
             for outcome in executed:
                 if type(outcome.body) is bytearray:
                     wipe(outcome.body)
+
+    def _add_tickets_to_changes(
+        self,
+        verified: Sequence[AuthenticatedRequest | WorkItemResult],
+        opened: Sequence[RequestWithDecryptedKeys | WorkItemResult],
+        outcomes: list[WorkItemResult],
+        now: int,
+    ) -> None:
+        # A front end sends its report to every module, and those of earlier versions would close the connection.
+        if not self._format_level.allows(MIN_FORMAT_LEVEL_FOR_CORRECTIONS):
+            return
+        for index, outcome in enumerate(outcomes):
+            if outcome.change is not None or outcome.replication_message:
+                outcomes[index] = self.correctable_changes.add_ticket(verified[index], opened[index], outcome, now)
 
     def _count_operations(self, items: Sequence[DecodedRequest | WorkItemResult]) -> None:
         for item in items:

@@ -1,0 +1,52 @@
+"""Audit records of changes that were approved, but then not stored (``spec/audit-trail.md``, section 2).
+
+A change is recorded before it is stored. If storing fails, a *correction* follows: a copy of the record with a code.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from keystead.core.audit.reading import AuditEntry
+
+MIN_FORMAT_LEVEL_FOR_CORRECTIONS: Final = 5
+NOT_STORED_PREFIX: Final = "NotStored:"
+"""Precedes the error code of a change that the database refused."""
+MAYBE_STORED_PREFIX: Final = "MaybeStored:"
+"""Precedes the error code of a change whose commit was not confirmed."""
+IDENTITY_CONFLICT_CODE: Final = "ConcurrentModification"
+"""The code with which an authentication service corrects a change that lost against another host's."""
+CORRECTION_WINDOW_MS: Final = 60_000
+"""How long after a change a module accepts a correction, and readers wait for one."""
+
+
+def is_correction(code: str) -> bool:
+    """Whether an audit record with this code corrects an earlier record of the same request."""
+    return code.startswith((NOT_STORED_PREFIX, MAYBE_STORED_PREFIX, IDENTITY_CONFLICT_CODE))
+
+
+def apply_corrections(entries: Iterable["AuditEntry"]) -> Iterator["AuditEntry"]:
+    """Yield the entries, which must be oldest first, with each correction's code moved to the record that it corrects.
+
+    A correction whose record is not among the entries is yielded as it is.
+    """
+    held: deque[list[AuditEntry]] = deque()
+    successes: dict[tuple[bytes, bytes], list[AuditEntry]] = {}
+    for entry in entries:
+        while held and held[0][0].time + CORRECTION_WINDOW_MS < entry.time:
+            (oldest,) = cell = held.popleft()
+            if successes.get((oldest.module, oldest.use.id)) is cell:
+                del successes[oldest.module, oldest.use.id]
+            yield oldest
+        request = (entry.module, entry.use.id)
+        if is_correction(entry.use.code) and request in successes:
+            cell = successes.pop(request)
+            cell[0] = replace(cell[0], use=replace(cell[0].use, code=entry.use.code))
+            continue
+        held.append([entry])
+        if not entry.use.code:
+            successes[request] = held[-1]
+    yield from (entry for (entry,) in held)

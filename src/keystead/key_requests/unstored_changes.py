@@ -1,0 +1,46 @@
+"""Tells the modules about changes that they recorded as successful, but that were not stored."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from keystead import errors
+from keystead.core.audit.unstored_changes import MAYBE_STORED_PREFIX, NOT_STORED_PREFIX
+from keystead.core.protocols.module_session.work import WorkItemResult
+from keystead.key_requests.ports import SecurityModules
+
+
+class UnstoredChangeReporter:
+    """Reports to the modules of one region. Stateless."""
+
+    def __init__(self, modules: SecurityModules) -> None:
+        """Report to ``modules``."""
+        self._modules = modules
+
+    async def report_refusal(self, outcome: WorkItemResult, error_code: str) -> None:
+        """Report that the change in a module's outcome was not stored."""
+        await self._report(outcome, NOT_STORED_PREFIX + error_code)
+
+    @asynccontextmanager
+    async def report_errors(self, outcome: WorkItemResult) -> AsyncIterator[None]:
+        """Report an error that the ``with`` block raises while it stores the outcome's change, and raise it again."""
+        try:
+            yield
+        except errors.KeysteadError as error:
+            await self._report(outcome, _choose_code(error))
+            raise
+
+    async def _report(self, outcome: WorkItemResult, code: str) -> None:
+        # The message of a successful outcome is its ticket. Modules issue none for a use, or below format level 5.
+        if outcome.message:
+            await self._modules.report_unstored_change(outcome.message, code)
+
+
+def _choose_code(error: errors.KeysteadError) -> str:
+    if isinstance(error, errors.ServiceError):
+        return NOT_STORED_PREFIX + error.code
+    if isinstance(error, errors.DuplicateError):
+        return f"{NOT_STORED_PREFIX}AlreadyExistsException"
+    if isinstance(error, errors.ChangesStopped | errors.KeyRolledBack):
+        return NOT_STORED_PREFIX + type(error).__name__
+    # The connection may have failed after the commit.
+    return MAYBE_STORED_PREFIX + type(error).__name__
