@@ -37,13 +37,20 @@ groups:
           summary: The database has gone back in time and lacks {{ $value }} changes. Affected keys and most changes are refused.
           next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/recover-lost-changes.md).
 
+      - alert: KeysteadKeyRolledBack
+        expr: keystead_rolled_back_keys > 0 or increase(keystead_module_rolled_back_records_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The rows of a key were replaced by older ones or deleted, so the key is refused.
+          next_step: Run "keystead repository losses" (docs/how-to/recover-lost-changes.md).
+
       - alert: KeysteadJournalCopyFailing
-        expr: keystead_journal_copy_failing == 1
+        expr: keystead_journal_copy_failing == 1 or keystead_key_index_failing == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot update its copy of the change journal, so it may not notice lost changes.'
-          next_step: Look for journal_not_copied in the coordinator's log (docs/how-to/recover-lost-changes.md).
+          next_step: Look for journal_not_copied or keys_not_compared in the coordinator's log (docs/how-to/recover-lost-changes.md).
 
       - alert: KeysteadNoPrimary
         # Longer than a failover takes.

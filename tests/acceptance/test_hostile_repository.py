@@ -337,7 +337,7 @@ def repeat_until_error(use: Callable[[], Any]) -> str:
     return "it was never refused"
 
 
-TABLES = ("keys", "key_tokens", "key_attachments", "aliases", "domain_keys")
+TABLES = ("keys", "key_tokens", "key_attachments", "aliases", "domain_keys", "rolled_back_keys")
 Rows = dict[str, list[tuple[Any, ...]]]
 
 

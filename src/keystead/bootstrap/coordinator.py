@@ -37,6 +37,7 @@ from keystead.persistence.engine import (
     wait_for_database_address,
 )
 from keystead.persistence.journal_copy import JournalCopy, build_copy_path
+from keystead.persistence.key_index import KeyIndex
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.measured import MeasuredDatabase
 from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
@@ -58,6 +59,7 @@ from keystead.services.coordinator.domain_key_rotation.rotator import RotationPo
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.journal_keeper import JournalManager
+from keystead.services.coordinator.key_rollback import KeyRollbackMonitor
 from keystead.services.coordinator.monitoring import (
     DomainMonitor,
     create_webhooks,
@@ -155,6 +157,9 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     is_member = partial(_is_operator_of_domain, configuration, measured_database)
     journal = JournalManager(measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled)
     journal_task = asyncio.create_task(journal.run())
+    key_index = KeyIndex(journal_copy.path.with_suffix(".index"))
+    rollbacks = KeyRollbackMonitor(measured_database, key_index, journal.run_maintenance, is_member, log.log_throttled)
+    rollback_task = asyncio.create_task(rollbacks.run())
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
     backup_task = asyncio.create_task(backup.run())
     format_level_task = asyncio.create_task(
@@ -164,7 +169,9 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         )
     )
     stopped = asyncio.create_task(wait_for_stop_signal())
-    monitored = MonitoredComponents(sample_sources=[journal.collect_samples, backup.collect_samples])
+    monitored = MonitoredComponents(
+        sample_sources=[journal.collect_samples, rollbacks.collect_samples, backup.collect_samples]
+    )
 
     def get_leader_address() -> str | None:
         return load_config_with_peer_addresses(config, CoordinatorConfiguration).others.get(database.other_holder)
@@ -180,13 +187,17 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         ):
             if await standby.wait_for_leadership(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
-                await _run_as_leader(config, configuration, database, network, stopped, log, monitored, journal)
+                await _run_as_leader(
+                    config, configuration, database, network, stopped, log, monitored, journal, rollbacks
+                )
             if stopped.done():
                 await backup.ship_remaining_changes()
     finally:
         format_level_task.cancel()
         journal_task.cancel()
+        rollback_task.cancel()
         backup_task.cancel()
+        await key_index.close()
         await journal_copy.close()
         await database.close()
 
@@ -217,7 +228,7 @@ async def _is_operator_of_domain(configuration: CoordinatorConfiguration, databa
     )
 
 
-async def _run_as_leader(
+async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
     config: Path,
     configuration: CoordinatorConfiguration,
     database: LeaseGuardedDatabase,
@@ -226,6 +237,7 @@ async def _run_as_leader(
     log: ServiceLog,
     monitored: MonitoredComponents,
     journal: JournalManager,
+    rollbacks: KeyRollbackMonitor,
 ) -> None:
     """Coordinate the domain until this process is stopped or another coordinator becomes the leader.
 
@@ -246,6 +258,7 @@ async def _run_as_leader(
         monitored.sample_sources += [leader.monitoring.samples, rotation.rotator.collect_samples]
         monitored.coordinator = coordinator
         listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(leader.handler))
+        leader.sweeper.check_key = rollbacks.check_key
         leader.start(config)
         await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
         await listener.close()
@@ -322,7 +335,7 @@ class _LeaderComponents:
             clock,
             log.warning,
         )
-        self._sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
+        self.sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
         self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
             writer,
             clients,
@@ -345,7 +358,7 @@ class _LeaderComponents:
             (
                 self._clients.run(),
                 self.monitoring.run(),
-                self._sweeper.run(),
+                self.sweeper.run(),
                 self._levels.run(),
                 reload_modules,
                 self._forwarded_changes.run(),

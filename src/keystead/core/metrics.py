@@ -199,6 +199,12 @@ LOST_DATABASE_WRITES_METRIC: Final = _define_metric(
     "keystead_lost_changes",
     "Committed changes of keys that the database lacks, until an operator recovers them or accepts the loss",
 )
+ROLLED_BACK_KEYS_METRIC: Final = _define_metric(
+    "coordinator", "gauge", "keystead_rolled_back_keys", "Keys that are blocked because their rows were rolled back"
+)
+KEY_INDEX_FAILING_METRIC: Final = _define_metric(
+    "coordinator", "gauge", "keystead_key_index_failing", "1 while this host cannot compare the keys with its index"
+)
 JOURNAL_COPY_FAILING_METRIC: Final = _define_metric(
     "coordinator",
     "gauge",
@@ -305,6 +311,9 @@ KEY_STORE_ERRORS_METRIC: Final = _define_key_store_metric(
 _define_module_metric = partial(_define_metric, "security module")
 MODULE_REQUESTS_METRIC: Final = _define_module_metric(
     "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
+)
+MODULE_ROLLED_BACK_RECORDS_METRIC: Final = _define_module_metric(
+    "counter", "keystead_module_rolled_back_records_total", "Key records rejected because a newer one was seen long ago"
 )
 MODULE_REJECTED_REQUESTS_METRIC: Final = _define_module_metric(
     "counter",

@@ -26,7 +26,7 @@ class RecordedUses:
             recorded = journal.CHANGE_CODEC.decode(content)
             if isinstance(recorded, journal.KeysUsedEvent):
                 for key in recorded.change.keys:
-                    if key.key_id in self._key_ids and _replaces_only_metadata(key):
+                    if key.key_id in self._key_ids and replaces_only_metadata(key):
                         self._successors[key.key_id, key.replaces] = sha256(key.head)
 
     def count_uses(self, key: KeyChange) -> int:
@@ -60,5 +60,6 @@ class RecordedUses:
         return hashes
 
 
-def _replaces_only_metadata(key: KeyChange) -> bool:
+def replaces_only_metadata(key: KeyChange) -> bool:
+    """Return whether a change replaces the metadata of an existing key, and nothing else."""
     return bool(key.replaces) and not (key.tokens or key.attachments or key.removed or key.ends or key.revives)

@@ -176,6 +176,7 @@ class RequestExecutor:
         self._reject_unless_served_now(admitted)
         # Changes bypass the cache, because a change computed from a stale record could not be written.
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
+        outdated_items: list[WorkItem] = []
         for attempt in range(MAX_WRITE_ATTEMPTS):
             if located is None:
                 located = await self._records.locate(admitted)
@@ -199,6 +200,7 @@ class RequestExecutor:
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
+            self._reject_if_rolled_back(item, outcome, outdated_items)
             located = (
                 await self._report_durable_keys_to_modules(admitted)
                 if outcome.code == UNCONFIRMED_MATERIAL_ERROR_CODE
@@ -207,6 +209,15 @@ class RequestExecutor:
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
+
+    def _reject_if_rolled_back(self, item: WorkItem, outcome: WorkItemResult, outdated_items: list[WorkItem]) -> None:
+        """Raise KeyRolledBack if the primary keeps returning the same records, and modules have seen newer ones."""
+        if outcome.code != work.OUTDATED_RECORDS_ERROR_CODE:
+            return
+        outdated_items.append(item)
+        may_lag = self._cache.standbys is not None and self._cache.standbys.are_in_use()
+        if not may_lag and outdated_items.count(item) == MAX_WRITE_ATTEMPTS - 1:
+            raise errors.KeyRolledBack("a module has seen a newer record of this key than the database has")
 
     def _reject_unless_served_now(self, admitted: AdmittedRequest) -> None:
         if self._cache.standbys is not None and self._cache.standbys.is_in_emergency_mode():

@@ -34,6 +34,7 @@ TABLES_IN_COPY_ORDER: Final = (
     "journal_pending",
     "journal",
     "lost_changes",
+    "rolled_back_keys",
     "alembic_version",
 )
 """All tables to copy, each after the tables that its foreign keys refer to.

@@ -208,7 +208,7 @@ async def _queue_changes_for_recovery(
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
         await transaction.execute(_INSERT_LOST_CHANGE, values)
-        await _mark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
+        await mark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
 
@@ -302,8 +302,8 @@ async def _recover_change(
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
-    await _mark_keys_as_rolled_back(incomplete, transaction)
-    await _unmark_keys_as_rolled_back(complete, transaction)
+    await mark_keys_as_rolled_back(incomplete, transaction)
+    await unmark_keys_as_rolled_back(complete, transaction)
 
 
 async def accept_losses(database: Database, now: int) -> int:
@@ -322,15 +322,17 @@ async def accept_losses(database: Database, now: int) -> int:
 
 async def _discard_lost_changes(page: Sequence[LostChange], transaction: Transaction) -> None:
     for lost in page:
-        await _unmark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
+        await unmark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
         await transaction.execute(_DELETE_LOST_CHANGE, (lost.digest,))
 
 
-async def _mark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def mark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
+    """Make readers reject these keys."""
     for key_id in sorted(keys):
         await transaction.execute(_MARK_KEY_AS_ROLLED_BACK_SQL, (ROW_KIND_FOR_ROLLED_BACK_KEY, b"", key_id))
 
 
-async def _unmark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def unmark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
+    """Let readers use these keys again."""
     for key_id in sorted(keys):
         await transaction.execute(_UNMARK_KEY_AS_ROLLED_BACK_SQL, (ROW_KIND_FOR_ROLLED_BACK_KEY, key_id))

@@ -12,11 +12,13 @@ import pytest
 from keystead.admin.backup.commands import inspect_backup
 from keystead.admin.backup.create import copy_repository
 from keystead.admin.repository.lost_changes import check_for_lost_changes
+from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ChangesStopped
 from keystead.host.terminal import ExitStatus
+from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_metadata_change
 
@@ -96,6 +98,9 @@ def test_the_database_is_saved_first_and_the_copy_undoes_the_recovery(host, caps
     for log in host.data.glob("repository.sqlite-*"):
         log.unlink()
     shutil.copyfile(saved, host.data / "repository.sqlite")
+    assert run_repository_command(host, "accept-loss", "--yes") != ExitStatus.DONE  # it cannot sign the audit trail
+    (host.data / "authentication").mkdir(exist_ok=True)
+    load_or_create_operator_key(host.data / "authentication" / "operator_key", "authentication", SystemRandomness())
     status = run_repository_command(host, "accept-loss", "--yes")
     host.start()
     host.ship_each("c")

@@ -22,7 +22,14 @@ from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, make_metadata_change, make_new_key_change
 
-COORDINATOR_TABLES = {"domain_abandonments", "domain_releases", "domain_key_usage", "journal", "attachments"}
+COORDINATOR_TABLES = {
+    "domain_abandonments",
+    "domain_releases",
+    "domain_key_usage",
+    "journal",
+    "attachments",
+    "rolled_back_keys",
+}
 
 
 def test_each_table_is_granted_or_known_to_be_the_coordinators() -> None:

@@ -4,7 +4,7 @@ These are committed changes that the database no longer has, for example after a
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -12,17 +12,21 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.repository import recovery_safeguards
 from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError
+from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
 from keystead.host.data_directory import RECOVERY_COPY_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.service_names import AUTHENTICATION_SERVICE
+from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.identifiers import KeyId
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence import lost_changes, sqlite
+from keystead.persistence import lost_changes, rolled_back_keys, sqlite
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.journal import SqlJournal
@@ -32,6 +36,7 @@ from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 T = TypeVar("T")
 LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
+_KEYS_PER_AUDIT_EVENT: Final = 1000
 
 
 class LossReport(msgspec.Struct, frozen=True):
@@ -45,6 +50,17 @@ class LossReport(msgspec.Struct, frozen=True):
     complete: bool = True
     """False if earlier changes are missing too, and the reporting host has no copy of them."""
     keys: tuple[str, ...] = ()
+    rolled_back_keys: tuple[KeyId, ...] = ()
+    """Single keys whose rows were replaced by older ones or deleted."""
+
+
+def _describe_rolled_back_keys(keys: Sequence[KeyId], data: Path) -> Problem:
+    others = f" and {len(keys) - 1} more" if keys[1:] else ""
+    return Problem(
+        f"the rows of key {keys[0]}{others} were rolled back or deleted. These keys cannot be used",
+        "put their newest rows back, or give up their later changes with "
+        f"{format_command('repository', 'accept-loss', data=data)}; see {LOST_CHANGES_DOCS_PATH}",
+    )
 
 
 def describe_losses(losses: DataLossSummary) -> str:
@@ -64,7 +80,8 @@ async def check_for_lost_changes(database: Database, data: Path) -> list[Problem
     """
     losses = await lost_changes.summarize_losses(database) if await has_journal(database) else None
     if losses is None:
-        return []
+        keys = await rolled_back_keys.list_keys(database)
+        return [_describe_rolled_back_keys(keys, data)] if keys else []
     next_step = f"put the changes back with {format_command('repository', 'recover', data=data)}"
     # Unreadable domain documents are reported among the warnings.
     with suppress(OperatorError):
@@ -92,6 +109,8 @@ def print_lost_changes(data: Path, *, as_json: bool) -> int:
     elif report.changes:
         alternative = _run_on_database(data, partial(_suggest_alternative_to_recovery, data))
         print_message(alternative or f"next: {format_command('repository', 'recover', data=data)}")
+    elif report.rolled_back_keys:
+        print_message(f"next: {_describe_rolled_back_keys(report.rolled_back_keys, data).next_step}")
     return ExitStatus.DONE
 
 
@@ -123,6 +142,9 @@ def recover_lost_changes(data: Path, copy: Path | None, save_in: Path | None, *,
             "or because earlier changes are missing too",
             f"list the keys with {format_command('repository', 'losses', data=data)}, and see {LOST_CHANGES_DOCS_PATH}",
         )
+    if keys := _run_on_database(data, rolled_back_keys.list_keys):
+        problem = _describe_rolled_back_keys(keys, data)
+        print_message(problem.what, f"next: {problem.next_step}")
     return ExitStatus.DONE
 
 
@@ -192,14 +214,15 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         "Keys created by the missing changes will be lost, along with all data encrypted under them. "
         "Keys that were disabled and grants that were revoked will work again. Accept this?"
     )
-    if not report.changes:
+    if not report.changes and not report.rolled_back_keys:
         question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
     if not yes and not confirm(question):
         raise ForbiddenError(
             "you must confirm that the lost changes will be discarded permanently",
             "confirm on a terminal, or add --yes",
         )
-    epoch = _run_on_database(data, lambda database: lost_changes.accept_losses(database, HostClock().now()))
+    _record_acceptance(data, report)
+    epoch = _run_on_database(data, _accept_losses)
     if as_json:
         print_json({"epoch": epoch, "accepted": report})
     else:
@@ -211,15 +234,47 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
+def _record_acceptance(data: Path, report: LossReport) -> None:
+    """Write to the audit trail who accepts the loss, and for which keys; raises OperatorError."""
+    losses = dict.fromkeys(report.keys, "changes") | dict.fromkeys(report.rolled_back_keys, "rollback")
+    keys = sorted(losses)
+    try:
+        with (
+            act_as_owner(data / AUTHENTICATION_SERVICE),
+            open_audit_trail_for_command(data, "accept-loss", group="repository") as (trail, event),
+        ):
+            for start in range(0, max(len(keys), 1), _KEYS_PER_AUDIT_EVENT):
+                concerned = {key: {"loss": losses[key]} for key in keys[start : start + _KEYS_PER_AUDIT_EVENT]}
+                trail.record(msgspec.structs.replace(event, concerned=concerned))
+    except (NotWrittenDown, OSError) as error:
+        raise OperatorError(
+            f"cannot write the audit trail, so the loss was not accepted: {error}",
+            "run this command as root, on a host with free disk space",
+        ) from None
+
+
+async def _accept_losses(database: Database) -> int:
+    # The new epoch comes first: otherwise coordinators would block the keys again.
+    epoch = await lost_changes.accept_losses(database, HostClock().now())
+    await rolled_back_keys.release_keys(database, await rolled_back_keys.list_keys(database))
+    return epoch
+
+
 async def _read_report(database: Database, *, as_json: bool) -> LossReport:
     """Summarize the changes that the database has lost, and print the summary unless the output is JSON."""
     losses = await lost_changes.summarize_losses(database)
     keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
+    rolled_back = tuple(await rolled_back_keys.list_keys(database))
     if not as_json:
-        print_lines("no changes are missing" if losses is None else describe_losses(losses))
+        if losses is not None:
+            print_lines(describe_losses(losses))
+        elif not rolled_back:
+            print_lines("no changes are missing")
+        for key_id in rolled_back:
+            print_lines(f"rolled back or deleted key: {key_id}")
         for key_id in keys:
             print_lines(f"affected key: {key_id}")
-    return LossReport() if losses is None else LossReport(*losses, keys)
+    return LossReport(rolled_back_keys=rolled_back) if losses is None else LossReport(*losses, keys, rolled_back)
 
 
 async def _compare_with_file(database: Database, copy: Path, preview: Callable[[bytes], None] | None = None) -> None:

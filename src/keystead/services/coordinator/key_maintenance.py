@@ -7,16 +7,16 @@ reject a key as soon as it is due for deletion, and a key that is due for rotati
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, Protocol
 
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
-from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyTransaction
+from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
-from keystead.errors import FormatError, KeysteadError, PeerUnavailable, Refusal, RepositoryError
+from keystead.errors import FormatError, KeyRolledBack, KeysteadError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -69,6 +69,8 @@ class KeySweeper:
         self._writer = writer
         self._modules = modules
         self._report = report
+        self.check_key: Callable[[KeyId], Awaitable[None]] | None = None
+        """Blocks a key if it was rolled back."""
 
     async def run(self) -> None:
         """Sweep periodically until cancelled. A failed sweep is reported."""
@@ -124,17 +126,28 @@ class KeySweeper:
     async def _save_rotated_key(self, key_id: KeyId, change: KeyTransaction) -> bool:
         """Store a key's rotation; return whether that succeeded. After a failure, the next sweep retries it."""
         try:
+            await self._read_current_record(key_id)
             await self._writer.apply(change)
         except RepositoryError as error:
             self._report("key_not_rotated", key=key_id, reason=str(error))
             return False
         return True
 
+    async def _read_current_record(self, key_id: KeyId) -> KeyRecord | None:
+        """Raise KeyRolledBack for an old record, which may be due for a deletion that was cancelled since."""
+        if self.check_key is not None:
+            await self.check_key(key_id)
+        return await self._reader.get_record(key_id)
+
     async def _delete_due_key(
         self, witness: ModuleControlConnection, key_id: KeyId, head: bytes, statement: bytes
     ) -> bool:
         """Delete a key that is due; return whether that succeeded. After a failure, the next sweep retries it."""
-        record = await self._reader.get_record(key_id)
+        try:
+            record = await self._read_current_record(key_id)
+        except KeyRolledBack as error:
+            self._report("key_not_ended", key=key_id, reason=str(error))
+            return False
         if record is None or sha256(record.head) != sha256(head):
             return False
         attachments = {

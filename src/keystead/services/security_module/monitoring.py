@@ -25,6 +25,7 @@ def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
         yield metrics.MODULE_REQUESTS_METRIC.sample(count, operation)
     for kind, count in executor.refusal_counts.items():
         yield metrics.MODULE_REJECTED_REQUESTS_METRIC.sample(count, kind)
+    yield metrics.MODULE_ROLLED_BACK_RECORDS_METRIC.sample(executor.rollback_count)
     for cache, size in executor.cache_sizes_in_bytes.items():
         yield metrics.MODULE_CACHE_BYTES_METRIC.sample(size, cache)
     yield metrics.PROTECTED_MEMORY_BYTES_METRIC.sample(get_arena().mapped_bytes)

@@ -171,6 +171,11 @@ class RequestExecutor:
         self._domain: DomainState | None = None
 
     @property
+    def rollback_count(self) -> int:
+        """The number of key records that were rejected as rolled back."""
+        return self._rollback_guard.rollback_count
+
+    @property
     def cache_sizes_in_bytes(self) -> dict[str, int]:
         """The sizes of the key record cache and the policy cache, by cache name."""
         return {"records": self._cache.cached_bytes, "policies": self._authorizer.cached_bytes}

@@ -48,6 +48,8 @@ class RollbackGuard:
     def __init__(self) -> None:
         """Start with no keys tracked."""
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
+        self.rollback_count = 0
+        """Number of records that were too old to come from a front end's cache."""
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
         """Reject a key record if the module has seen a newer one of that key; otherwise remember its generation.
@@ -71,6 +73,7 @@ class RollbackGuard:
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
         if metadata.generation < newest_seen[0]:
             if now - newest_seen[1] > OUTDATED_RECORD_GRACE_PERIOD_MS:
+                self.rollback_count += 1
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )

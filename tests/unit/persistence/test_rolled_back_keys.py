@@ -1,0 +1,101 @@
+"""The detection of single keys that were rolled back, on each engine."""
+
+import asyncio
+
+import pytest
+
+from keystead.core import journal
+from keystead.core.keys.record import KeyTransaction
+from keystead.core.tokens.envelope import SealedContentType, encode_header
+from keystead.errors import KeyRolledBack
+from keystead.persistence import lost_changes, rolled_back_keys
+from keystead.persistence.key_index import KeyIndex
+from keystead.services.coordinator import key_rollback
+from tests.unit.persistence.test_journal import open_cluster
+from tests.unit.persistence.test_keys import KEY, OLD, OTHER, make_metadata_change, make_new_key_change
+
+TABLES = ("keys", "key_tokens", "key_attachments")
+HEADER = encode_header(SealedContentType.KEY_HEAD, OLD)
+
+
+async def sweep(cluster):
+    """Sweep with a coordinator that has just started, and return the blocked keys."""
+
+    async def is_member():
+        return True
+
+    index = KeyIndex(cluster.folder / "index")
+    maintain = cluster.a.keeper.run_maintenance
+    await key_rollback.KeyRollbackMonitor(cluster.database, index, maintain, is_member, lambda *_, **__: None).sweep()
+    await index.close()
+    return await rolled_back_keys.list_keys(cluster.database)
+
+
+@pytest.fixture
+def run(repository, tmp_path, monkeypatch):
+    """Run a script on a cluster with two keys. It also gets a snapshot of their rows."""
+    monkeypatch.setattr(key_rollback, "KEYS_PER_PAGE", 1)
+    monkeypatch.setattr(key_rollback, "PAUSE_AS_MULTIPLE_OF_WORK_TIME", 0)
+
+    async def main(script):
+        async with open_cluster(repository, tmp_path) as cluster:
+            for key_id in (KEY, OTHER):
+                await cluster.ports.writer.apply(KeyTransaction((make_new_key_change(key_id, head=HEADER),)))
+            assert await sweep(cluster) == []
+            await script(cluster, await cluster.snapshot(TABLES))
+
+    return lambda script: asyncio.run(main(script))
+
+
+def test_a_rollback_beyond_the_retention_blocks_one_key_until_its_rows_are_back(run):
+    async def script(cluster, old):
+        await cluster.change(HEADER + b"revoked")
+        new = await cluster.snapshot(TABLES)
+        await cluster.catch_up()
+        await cluster.change(HEADER + b"used", OTHER, records_use=True)
+        assert await sweep(cluster) == []
+        assert await cluster.journal.prune(cluster.clock.time + 2 * journal.RETENTION_MS)
+        await cluster.roll_back(old)
+        assert await sweep(cluster) == [KEY]  # the other key has lost only a use
+        with pytest.raises(KeyRolledBack):
+            await cluster.ports.reader.get_record(KEY)
+        await cluster.change(HEADER + b"changed", OTHER)
+        await cluster.catch_up()
+        await cluster.roll_back(new)
+        assert await sweep(cluster) == [OTHER]
+
+    run(script)
+
+
+@pytest.mark.parametrize("records_use", [False, True])
+def test_a_later_write_does_not_hide_a_rollback_but_a_new_epoch_accepts_it(run, records_use):
+    async def script(cluster, old):
+        await cluster.change(HEADER + b"revoked")
+        await cluster.roll_back(old)
+        later = KeyTransaction((make_metadata_change(HEADER + b"later", HEADER),))
+        await cluster.ports.writer.apply(later, records_use=records_use)
+        assert await sweep(cluster) == [KEY]
+        await lost_changes.accept_losses(cluster.database, cluster.clock.now())
+        await rolled_back_keys.release_keys(cluster.database, [KEY])
+        assert await sweep(cluster) == []
+        await cluster.roll_back({table: [] for table in TABLES})
+        assert await sweep(cluster) == sorted([KEY, OTHER])
+
+    run(script)
+
+
+def test_a_failover_and_its_recovery_raise_no_alarm(run):
+    async def script(cluster, _):
+        before = await cluster.snapshot()
+        await cluster.change(HEADER + b"never committed")
+        await cluster.roll_back(before)
+        assert await sweep(cluster) == []
+        await cluster.change(HEADER + b"revoked")
+        assert await sweep(cluster) == []
+        await cluster.roll_back(before)
+        assert await sweep(cluster) == []
+        assert await lost_changes.recover_changes(cluster.database) == 1
+        cluster.clock.time += 1
+        assert await sweep(cluster) == []
+
+    run(script)
