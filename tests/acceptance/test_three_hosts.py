@@ -177,6 +177,8 @@ class Installation:
     def _start_load_balancer(self) -> None:
         """Start the load balancer with the configuration that users have."""
         text = (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text()
+        # Clients also reach the hosts directly from this address, so the hosts expect no PROXY header.
+        text = text.replace("default-server send-proxy-v2 check-send-proxy", "")
         for name, address in HOSTS.items():
             text = text.replace(f"{name}.example", address)
         file = self._folder / "haproxy.cfg"

@@ -183,6 +183,16 @@ def list_security_contexts(pod: dict[str, Any]) -> list[dict[str, Any]]:
     return [pod["securityContext"] | container["securityContext"] for container in containers]
 
 
+def test_a_load_balancer_keeps_the_addresses_of_clients() -> None:
+    def render_policy(*values: str) -> object:
+        return render_chart(*values)["Service", "keystead"]["spec"].get("externalTrafficPolicy")
+
+    balanced = "cryptography.service.type=LoadBalancer"
+    assert render_policy() is None
+    assert render_policy(balanced) == "Local"
+    assert render_policy(balanced, "cryptography.service.externalTrafficPolicy=Cluster") == "Cluster"
+
+
 def test_only_the_fetcher_gets_its_tokens_and_its_proxy() -> None:
     values = (
         "fetcher.enabled=true,metrics.enabled=true,fetcher.clusterHosts={kubernetes.default.svc,192.0.2.1:6443}",

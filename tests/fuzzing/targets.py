@@ -12,6 +12,7 @@ from tests.fuzzing import (
     identity_requests,
     identity_store,
     kmip_requests,
+    proxy_headers,
     signatures,
 )
 
@@ -28,6 +29,7 @@ class Target(NamedTuple):
 TARGETS = {
     "HTTP": Target(http_requests.check, http_requests.SEEDS, 1_500),
     "chunked bodies": Target(chunked_bodies.check, chunked_bodies.SEEDS, 300),
+    "PROXY headers": Target(proxy_headers.check, proxy_headers.SEEDS, 100),
     "signatures for keys": Target(signatures.check_kms, signatures.KMS_SEEDS, 1_200),
     "signatures for objects": Target(signatures.check_s3, signatures.S3_SEEDS, 1_200),
     "forms": Target(identity_requests.check_form, identity_requests.FORM_SEEDS, 400),

@@ -161,7 +161,8 @@ class Site:
         for line in (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text().splitlines(keepends=True):
             if "server host-a" in line:
                 lines += [line.replace("host-a", name) for name in self.hosts]
-            elif "server host-" not in line:
+            # Clients of these tests also reach the hosts directly, so the hosts expect no PROXY header.
+            elif "server host-" not in line and "send-proxy" not in line:
                 lines.append(line)
         self.machines[BALANCER].write("/etc/haproxy/haproxy.cfg", "".join(lines))
         self.machines[BALANCER].run("systemctl enable haproxy && systemctl reload-or-restart haproxy")

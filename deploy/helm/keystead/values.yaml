@@ -49,6 +49,7 @@ cryptography:
   resources: {requests: {cpu: 500m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
+  # A NodePort or LoadBalancer also takes externalTrafficPolicy. Local keeps the clients' addresses, and is a LoadBalancer's default.
   service: {type: ClusterIP, port: 7600, annotations: {}}
 
 # The endpoint of AWS STS and AWS IAM, if keystead init was run with --identity.

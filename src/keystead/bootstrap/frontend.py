@@ -56,6 +56,7 @@ from keystead.transport.clients import authentication_client
 from keystead.transport.clients.event_reader_client import EventReaderClient
 from keystead.transport.http.server import HttpServer
 from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from keystead.transport.shared_memory.load_balancer import LoadBalancer, ProcessLoadTable
 from keystead.transport.shared_memory.request_activity import RequestActivity
@@ -116,6 +117,7 @@ class _FrontEnd:
     ) -> None:
         """Validate the configuration, and construct the components of worker ``number``; raises OperatorError."""
         self._configuration = configuration
+        self._proxies = TrustedProxies(configuration.trusted_proxies)
         self._number = number
         self._certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
         require_tls_unless_loopback(configuration.host, tls=self._certificate is not None)
@@ -156,7 +158,8 @@ class _FrontEnd:
             number=self._number,
         )
         background_tasks = (*self._create_background_tasks(config), *self._create_optional_tasks())
-        await serve_until_stopped(self._server.serve(listener), self._server.stop, background_tasks, monitoring)
+        serving = self._server.serve(listener, self._proxies)
+        await serve_until_stopped(serving, self._server.stop, background_tasks, monitoring)
         for region in self._regions:
             await region.database.close()
 

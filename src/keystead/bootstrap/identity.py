@@ -23,6 +23,7 @@ from keystead.services.identity.application import RESPONSES_TO_INVALID_HTTP, Id
 from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import HttpServer
+from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.unix import UnixNetwork
 
 _HTTP_LIMITS: Final = HttpLimits(max_connections=1_024, max_body_bytes=decoding.MAX_BODY_BYTES)
@@ -101,9 +102,10 @@ def serve(config_path: Path) -> int:
             configuration.metrics_port,
             group_may_connect=configuration.group_may_connect,
         )
-        await serve_until_stopped(server.serve(listener), server.stop, background_tasks, monitoring)
+        await serve_until_stopped(server.serve(listener, proxies), server.stop, background_tasks, monitoring)
         client.close()
 
+    proxies = TrustedProxies(configuration.trusted_proxies)
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         run_event_loop(main())
     return 0

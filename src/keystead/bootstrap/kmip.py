@@ -34,6 +34,7 @@ from keystead.services.kmip.server import ConnectionLimits, KmipServer
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.client_certificates_client import fetch_client_certificates
 from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.unix import UnixNetwork
 
 
@@ -126,9 +127,10 @@ def serve(config: Path) -> int:
             configuration.metrics_port,
             group_may_connect=configuration.group_may_connect,
         )
-        await serve_until_stopped(server.serve(listener), server.stop, background_tasks, monitoring)
+        await serve_until_stopped(server.serve(listener, proxies), server.stop, background_tasks, monitoring)
         await region.database.close()
 
+    proxies = TrustedProxies(configuration.trusted_proxies)
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         run_event_loop(main())
     return 0

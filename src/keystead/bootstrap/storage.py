@@ -6,8 +6,6 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from logging import Handler, Logger, LogRecord
 from pathlib import Path
-from socket import socket
-from ssl import SSLContext
 from typing import Final, TypeAlias
 
 from aiohttp.http_exceptions import HttpProcessingError
@@ -48,14 +46,17 @@ from keystead.services.storage.sweep import LeftoverMetadataCleaner
 from keystead.services.storage.ttl_cache import TtlCache
 from keystead.services.storage.write_locks import WriteLockManager
 from keystead.transport import unix
+from keystead.transport.acceptor import Acceptor
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.record_renewal_client import reencrypt_bucket_records
+from keystead.transport.proxy_protocol import TrustedProxies
 
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
 _MAX_HTTP_LINE_BYTES: Final = 32_768
 """Limit for a request line or header. It is high because presigned URLs contain session tokens."""
 _LOCK_FILE: Final = "objects.lock"
 """It is beside the operator key, because the service may not write to the directory of a SQLite repository."""
+_LISTEN_BACKLOG: Final = 1024
 _SHUTDOWN_TIMEOUT_SECONDS: Final = 30.0
 """How long requests in flight may continue when the service stops."""
 
@@ -137,6 +138,7 @@ def serve(config: Path) -> int:
             log.create_throttled_logger("certificate_not_followed"),
         )
         background_tasks.append(service_config.watch_certificate(certificate, log_renewal, log_failure))
+    proxies = TrustedProxies(configuration.trusted_proxies)
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         monitoring = serve_monitoring(
             partial(_build_monitoring_report, application, lifecycle, regions, authentication),
@@ -146,8 +148,10 @@ def serve(config: Path) -> int:
             group_may_connect=configuration.group_may_connect,
         )
         tls = None if certificate is None else certificate.context
+        listener.listen(_LISTEN_BACKLOG)
+        accept = partial(Acceptor, listener, close_idle=lambda: False, tls=tls, proxies=proxies)
         create_server = partial(_create_http_server, application, log)
-        run_event_loop(_serve_until_stopped(create_server, store, background_tasks, regions, monitoring, listener, tls))
+        run_event_loop(_serve_until_stopped(create_server, store, background_tasks, regions, monitoring, accept))
     return 0
 
 
@@ -271,16 +275,15 @@ async def _serve_until_stopped(
     background_tasks: Iterable[_BackgroundTask],
     regions: Iterable[ServedRegion],
     monitoring: AbstractAsyncContextManager[None],
-    listener: socket,
-    tls: SSLContext | None,
+    accept: Callable[[Server], Acceptor],
 ) -> None:
     await store.start()
     server = make_server()
     async with monitoring, asyncio.TaskGroup() as tasks:
         running = [tasks.create_task(coroutine) for coroutine in background_tasks]
-        serving = await asyncio.get_running_loop().create_server(server, sock=listener, ssl=tls, backlog=1024)
+        acceptor = accept(server)
         await wait_for_stop_signal()
-        serving.close()
+        await acceptor.close()
         server.pre_shutdown()  # closes idle connections, which would otherwise stay until the timeout
         await server.shutdown(_SHUTDOWN_TIMEOUT_SECONDS)
         for task in running:

@@ -12,7 +12,11 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol
+
+from keystead.errors import FormatError
+from keystead.transport.proxy_protocol import ProxiedProtocol, TrustedProxies, receive_client_address
 
 RESERVED_FILE_DESCRIPTORS: Final = 64
 """File descriptors that connections must leave free for the process's files, database and outgoing connections."""
@@ -47,6 +51,7 @@ class Acceptor:
         *,
         select_tls: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None,
         on_tls_error: Callable[[str, ssl.SSLError], None] | None = None,
+        proxies: TrustedProxies | None = None,
     ) -> None:
         """Start accepting; ``protocol`` creates the handler of each connection.
 
@@ -55,7 +60,8 @@ class Acceptor:
         one. ``siblings`` are the other processes that accept on this socket.
 
         ``select_tls`` replaces ``tls``. It returns the context for each connection, or None to close the connection.
-        ``on_tls_error`` gets the client's IP address and the error of each handshake that fails.
+        ``on_tls_error`` gets the client's IP address and the error of each handshake that fails. Connections from
+        ``proxies`` must begin with a PROXY header, and their handlers see the address in it as the peer's.
         """
         self._listener = listener
         self._protocol = protocol
@@ -63,6 +69,7 @@ class Acceptor:
         self._tls = tls
         self._select_tls = select_tls
         self._on_tls_error = on_tls_error
+        self._proxies = proxies
         self._uses_tls = tls is not None or select_tls is not None
         self._handshake_timeout_seconds = handshake_timeout_seconds
         self._max_handshakes = max_handshakes
@@ -158,8 +165,12 @@ class Acceptor:
             self._siblings.publish_connection_count()
 
     async def _open(self, connection: socket.socket) -> None:
-        tls, address = self._tls, ""
-        if self._on_tls_error is not None:
+        address = await self._identify_proxied_client(connection)
+        if address is None:
+            return
+        protocol = partial(self._create_proxied_handler, address) if address else self._protocol
+        tls = self._tls
+        if self._on_tls_error is not None and not address:
             with suppress(OSError):  # a failed handshake closes the socket, so ask now
                 address = connection.getpeername()[0]
         if self._select_tls is not None:
@@ -172,11 +183,29 @@ class Acceptor:
                 return
         try:
             await self._loop.connect_accepted_socket(
-                self._protocol, connection, ssl=tls, ssl_handshake_timeout=self._handshake_timeout_seconds
+                protocol, connection, ssl=tls, ssl_handshake_timeout=self._handshake_timeout_seconds
             )
         except OSError as error:  # the client has disconnected, or its handshake has failed
             if self._on_tls_error is not None and isinstance(error, ssl.SSLError):
                 self._on_tls_error(address, error)
+
+    async def _identify_proxied_client(self, connection: socket.socket) -> str | None:
+        """Return the client's address if a proxy names one, or else an empty string.
+
+        If the proxy's header is missing or invalid, closes the connection and returns None.
+        """
+        address = None
+        try:
+            with suppress(OSError, FormatError):
+                is_proxied = self._proxies is not None and self._proxies.is_sender_of(connection)
+                address = await receive_client_address(connection) if is_proxied else ""
+        finally:
+            if address is None:  # also if this task was cancelled
+                connection.close()
+        return address
+
+    def _create_proxied_handler(self, address: str) -> asyncio.Protocol:
+        return ProxiedProtocol(self._protocol(), address)
 
     def _has_enough_free_file_descriptors(self, connection: socket.socket) -> bool:
         """Return whether RESERVED_FILE_DESCRIPTORS descriptors remain free after accepting a connection.

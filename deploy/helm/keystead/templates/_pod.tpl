@@ -472,6 +472,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ .service.type }}
+  {{- if or (eq .service.type "LoadBalancer") (and (eq .service.type "NodePort") .service.externalTrafficPolicy) }}
+  {{- /* With Cluster, nodes replace the client's address with their own, which a condition on aws:SourceIp then tests. */}}
+  externalTrafficPolicy: {{ .service.externalTrafficPolicy | default "Local" }}
+  {{- end }}
   selector: {keystead/role: {{ .component }}}
   ports: [{name: {{ .portName }}, port: {{ .service.port }}, targetPort: {{ .portName }}}]
 ---

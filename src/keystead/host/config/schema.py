@@ -244,6 +244,8 @@ class CryptographyConfiguration(_BaseServiceConfiguration, frozen=True, forbid_u
     """Address at which this host's link learns whether this front end can serve requests; reloaded at runtime."""
     cores: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = 1
     """Number of cores of the host, or 0 for all usable ones; the front end runs one process per two cores."""
+    trusted_proxies: list[str] = []
+    """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
 class StorageConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
@@ -285,6 +287,8 @@ class StorageConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknow
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
+    trusted_proxies: list[str] = []
+    """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
 class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
@@ -318,6 +322,8 @@ class IdentityConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unkno
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
     names: SetByUp[list[Annotated[str, msgspec.Meta(pattern=HOST_AND_PORT_PATTERN)]]] = []
     """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for others are rejected; empty accepts all."""
+    trusted_proxies: list[str] = []
+    """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
 class KmipConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_fields=True):
@@ -355,6 +361,8 @@ class KmipConfiguration(_BaseServiceConfiguration, frozen=True, forbid_unknown_f
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
+    trusted_proxies: list[str] = []
+    """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
 
 
 TLS_SERVER_CONFIGURATIONS: Final = (KmipConfiguration,)

@@ -18,6 +18,7 @@ from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.services.kmip.refusal_log import RefusalLog
 from keystead.transport.acceptor import Acceptor
+from keystead.transport.proxy_protocol import TrustedProxies
 
 _DRAIN_TIMEOUT_SECONDS: Final = 15.0
 """Time for requests in flight to finish when the server stops."""
@@ -107,7 +108,7 @@ class KmipServer:
             if connection.is_idle and connection.caller.fingerprint not in self._trust.fingerprints:
                 connection.writer.transport.abort()
 
-    async def serve(self, listener: socket.socket) -> None:
+    async def serve(self, listener: socket.socket, proxies: TrustedProxies | None = None) -> None:
         """Serve KMIP clients on a listening socket until the server is stopped, then close the socket."""
         acceptor = Acceptor(
             listener,
@@ -117,6 +118,7 @@ class KmipServer:
             max_handshakes=self._limits.max_handshakes,
             select_tls=self._trust.get_tls_context,
             on_tls_error=self._report_tls_error,
+            proxies=proxies,
         )
         await self._stopping.wait()
         await acceptor.close()

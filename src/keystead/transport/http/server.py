@@ -20,6 +20,7 @@ from keystead.transport.acceptor import Acceptor
 from keystead.transport.http import parsing
 from keystead.transport.http.cross_origin import CORS_HEADERS
 from keystead.transport.http.messages import HttpApplication, HttpRequest, HttpResponse, Responder
+from keystead.transport.proxy_protocol import TrustedProxies
 from keystead.transport.shared_memory.load_balancer import LoadBalancer
 
 _CONTINUE_RESPONSE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -352,7 +353,7 @@ class HttpServer:
         for reason, count in self._shared.rejections.items():
             yield metrics.HTTP_REJECTIONS_METRIC.sample(count, reason.name.lower())
 
-    async def serve(self, listener: socket.socket) -> None:
+    async def serve(self, listener: socket.socket, proxies: TrustedProxies | None = None) -> None:
         """Serve clients on a listening socket until the server is stopped, then close the socket."""
         shared = self._shared
         listener.listen(_LISTEN_BACKLOG)
@@ -364,6 +365,7 @@ class HttpServer:
             self._tls,
             handshake_timeout_seconds,
             siblings=shared.balancer,
+            proxies=proxies,
         )
         if shared.balancer is not None:
             shared.balancer.count_connections = lambda: len(shared.connections) + acceptor.pending_connection_count
