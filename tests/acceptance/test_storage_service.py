@@ -467,6 +467,7 @@ def test_data_keys_are_rewrapped_under_another_key(storage, bucket, tmp_path, mo
     progress = tmp_path / "progress"
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
+    assert "nothing was rewrapped" in run_keystead_command("objects", "rewrap", bucket, "--prefix", "typo/").stderr
     done = run_keystead_command("objects", "rewrap", bucket, "--key-id", after, "--progress", str(progress), "--json")
     assert json.loads(done.stdout) == {"bucket": bucket, "done": 2, "failed": 0}, done.stderr
     assert not progress.exists()

@@ -1,6 +1,7 @@
 """``keystead principal issuer`` without a running service."""
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -188,3 +189,19 @@ def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> 
     assert "--subject-claim: was upn, is now sub" in told
     assert "--audience: was keys, is now other" in told
     assert "--keys: was supplied in a file, is now fetched" in told
+
+
+def test_ending_the_sessions_of_a_mistyped_subject_does_not_report_success(shell: Shell) -> None:
+    shell.put("shop.example", "--audience", "keys")
+    status, shown, told = shell.run_principal("end-sessions", "shop.example|alcie")
+    assert (status, shown, "no recent session" in told) == (ExitStatus.NOT_FOUND, "", True)
+    assert "shop.example|alcie" in [revocation.name for revocation in shell.read_identity_store().ended]
+
+
+def test_reinstating_an_older_identity_store_lists_what_it_undoes(shell: Shell, tmp_path: Path) -> None:
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
+    shell.run_principal("put", "user/alice")
+    shutil.copytree(tmp_path / "authentication", tmp_path / "backup" / "authentication")
+    shell.run_principal("remove", "user/alice")
+    status, _, told = shell.run_principal("reinstate", str(tmp_path / "backup"))
+    assert (status, "user/alice" in told) == (ExitStatus.DONE, True), told

@@ -10,10 +10,11 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from keystead.cli.app import run_cli
+from keystead.core.identities.session import format_iso_time
 from keystead.host import endpoint
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import RootCredentials, read_credentials, write_credentials
-from keystead.host.system import HostDisk
+from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import publish_data_format_level
@@ -251,7 +252,9 @@ def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> Non
         store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
         return [store.find(one["AccessKeyId"], one["SessionToken"].encode()) is not None for one in credentials]
 
-    shell.run_for_json("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z")
+    assert shell.run_for_exit_status("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z") == ExitStatus.USAGE
+    an_hour_ago = format_iso_time(HostClock().now() - 3_600_000)
+    shell.run_for_json("end-sessions", "user/alice", "--before", an_hour_ago)
     assert works() == [True, True, True]
     shell.run_for_json("end-sessions", "user/alice")
     assert works() == [False, True, True]
@@ -266,6 +269,7 @@ def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> Non
         ("login.example.com|", ExitStatus.NOT_FOUND),
         ("AKIAAAAAAAAAAAAAAAAA", ExitStatus.NOT_FOUND),
         ("AROAAAAAAAAAAAAAAAAAA", ExitStatus.NOT_FOUND),
+        ("ASIAAAAAAAAAAAAAAAAA", ExitStatus.NOT_FOUND),
         ("ASIASHORT", ExitStatus.USAGE),
     ],
 )

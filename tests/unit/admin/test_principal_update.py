@@ -109,7 +109,13 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
 
 @pytest.mark.parametrize(
     "arguments",
-    [("root",), ("user/nobody", "--tag", "a=b"), ("root", "--remove-tag", "a"), ("root", "--default-key", "no key")],
+    [
+        ("root",),
+        ("user/nobody", "--tag", "a=b"),
+        ("root", "--remove-tag", "a"),
+        ("root", "--remove", "boundary"),
+        ("root", "--default-key", "no key"),
+    ],
 )
 def test_a_wrong_update_changes_nothing(shell_with_guardrail: Shell, arguments: tuple[str, ...]) -> None:
     before = shell_with_guardrail.run_for_json("list")

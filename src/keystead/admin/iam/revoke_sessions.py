@@ -7,12 +7,16 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.iam.principals import lock_identity_store
+from keystead.admin.audit.trails import StoredTrail
+from keystead.admin.iam.principals import find_shared_database, lock_identity_store
 from keystead.core.identities.principals import find_identity
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import NotFoundError, UsageError
+from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
+from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 _ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
@@ -36,6 +40,8 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     with lock_identity_store(data, "end-sessions") as credentials:
         revoked_name = _resolve_revocation_target(credentials.current, name)
         credentials.revoke_sessions(revoked_name, cutoff, now)
+    if "|" in revoked_name or revoked_name.startswith("ASIA"):
+        _report_unknown_session(data, revoked_name, now)
     cutoff_text = datetime.fromtimestamp(cutoff / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     if as_json:
         print_json(RevocationReport(revoked_name, cutoff_text))
@@ -48,6 +54,32 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
             f"revoked the sessions of {name} that began before {cutoff_text}, and all sessions obtained with them"
         )
     return ExitStatus.DONE
+
+
+def _report_unknown_session(data: Path, name: str, now: int) -> None:
+    """Raise NotFoundError if no current session has this ID or origin; only warn if another host could have issued it.
+
+    The revocation is stored first, because the audit trail may be incomplete, for example after a restore.
+    """
+    if name.endswith("|") or _has_recorded_session(data, name, now - MAX_SESSION_DURATION_MS):
+        return
+    problem = f"the revocation is stored, but this host's audit trail shows no recent session of {name}"
+    advice = "check the spelling: keystead audit show --json prints each session's accessKeyId and origin"
+    if not find_shared_database(data):
+        raise NotFoundError(problem, advice)
+    print_message(f"warning: {problem}. Unless another host issued it, {advice}")
+
+
+def _has_recorded_session(data: Path, name: str, since: int) -> bool:
+    directories = (data / AUTHENTICATION_SERVICE).glob(f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")
+    trails = [StoredTrail(directory.name, directory) for directory in directories]
+    return any(
+        name in (details.get("accessKeyId"), details.get("origin"))
+        for trail in trails
+        for entry in trail.read_entries(since)
+        if entry.time >= since
+        for details in entry.use.contexts
+    )
 
 
 def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
@@ -87,4 +119,9 @@ def _parse_cutoff(text: str, now: int) -> int:
     cutoff = int(moment.timestamp() * 1000)
     if not 0 < cutoff <= now:
         raise UsageError(f"{text} is not in the past", "omit --before to revoke all current sessions")
+    if cutoff + MAX_SESSION_DURATION_MS <= now:
+        raise UsageError(
+            f"every session that began before {text} has expired, so there is nothing to revoke",
+            "check the date, or omit --before to revoke all current sessions",
+        )
     return cutoff

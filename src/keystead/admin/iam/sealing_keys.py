@@ -1,6 +1,6 @@
 """``keystead principal replace-keys`` and ``reinstate``: rotate the identity store's keys, or restore an old store."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import msgspec
@@ -14,10 +14,11 @@ from keystead.admin.iam.principals import (
     read_identity_store,
     translate_store_errors,
 )
-from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, SealingKeyPurpose
+from keystead.core.identities.differences import describe_differences
+from keystead.core.identities.store import MIN_FORMAT_LEVEL_FOR_SEALING_KEYS, IdentityStore, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
@@ -85,12 +86,21 @@ def restore_identity_store(data: Path, source: Path, *, as_json: bool) -> int:
                 f"{source} has the principals of another installation",
                 "specify a data directory or backup of this installation",
             )
+        undone = list(_list_undone_changes(credentials.current, older))
         credentials.restore_old_version(older, shared_generation, HostClock().now())
+    if undone:
+        print_message("warning: this undid later changes; repeat those that restricted access:", *undone)
     if as_json:
         print_json({"principals": len(older.identities)})
     else:
         print_lines(f"restored {len(older.identities)} principals and their access keys from {source}")
     return ExitStatus.DONE
+
+
+def _list_undone_changes(current: IdentityStore, older: IdentityStore) -> Iterator[str]:
+    """Describe the principals, policies and issuers that differ in an older version of the identity store."""
+    for resource, details in describe_differences(current, older).items():
+        yield f"{resource}: " + ", ".join([f"{name} {value}" for name, value in details.items()])
 
 
 def _require_finished_upgrade(data: Path, credentials: CredentialStore) -> None:

@@ -132,8 +132,18 @@ def rewrap_objects(
                 time.sleep(max(0.0, started + len(names) / rate - time.monotonic()))
     if progress is not None:
         progress.unlink(missing_ok=True)
+    _require_objects(position)
     _print_summary(position, as_json=as_json)
     return terminal.ExitStatus.FAILED if position.failed else terminal.ExitStatus.DONE
+
+
+def _require_objects(position: RewrapProgress) -> None:
+    # After a mistyped prefix, a report of success could lead an operator to delete a key that is still needed.
+    if not position.done and not position.failed:
+        raise NotFoundError(
+            f"nothing was rewrapped, because {position.bucket} has no objects with the prefix {position.prefix!r}",
+            "check the bucket and the prefix",
+        )
 
 
 def _print_summary(position: RewrapProgress, *, as_json: bool) -> None:
