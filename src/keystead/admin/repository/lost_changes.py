@@ -229,7 +229,8 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
         print_lines(f"the loss is accepted; the database is in epoch {epoch}")
     print_message(
         "next: restart the security modules one at a time, because they reject records older than those they have "
-        "seen. Then repeat the lost changes, especially those that revoked access"
+        "seen. Then repeat the lost changes, especially those that revoked access",
+        f"next: take a full backup: {format_backup_command(data)}",
     )
     return ExitStatus.DONE
 

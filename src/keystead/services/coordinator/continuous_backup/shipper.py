@@ -167,6 +167,10 @@ class JournalShipper:
             self._files.read_domain_state(), await self._files.read_identity_and_key_store_files()
         ):
             return False
+        # Once a rolled-back key is accepted, its changes build on another record than a replay would arrive at.
+        newest = await self._journal.read_newest()
+        if newest is not None and newest.epoch != record.checkpoint.epoch:
+            return False
         position = record.checkpoint.position
         if chain is not None and position < chain.base_position:
             return False
