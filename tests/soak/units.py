@@ -15,6 +15,7 @@ REPETITION_PARTS = {
     "acceptance/test_s3_model_under_faults.py::test_killed_storage_service": 3,
     "acceptance/test_s3_model_under_faults.py::test_killed_object_store": 2,
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 7,
+    "operators/test_histories.py::test_random_histories": 6,
     "properties/test_domain_life.py::test_random_histories_keep_the_domain_consistent_and_able_to_change": 4,
     "simulation/test_changing_objects.py::test_concurrent_object_changes_are_linearizable": 2,
     "simulation/test_random_histories.py::test_invariants_hold_in_new_random_histories": 4,
@@ -34,11 +35,12 @@ CASE_PARTS = {
     "hosts/test_joined_hosts.py::test_the_database_is_restored_to_a_point_before_a_rotation": 2,
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 2,
     "model/test_no_fork.py": 3,
+    "operators/test_histories.py": 2,
 }
 """Files and parametrized tests whose test cases are distributed over several units."""
 ONE_UNIT_PER_TEST = ("hosts/", "containers/", "cluster/test_page.py")
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
-POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "scenarios/")
+POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
 MAX_FUZZING_INPUTS_PER_UNIT = 400_000
 SLOW_FUZZING_INPUTS_PER_UNIT = {
     "IAM requests, to the store": 25_000,

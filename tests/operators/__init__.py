@@ -1,0 +1,1 @@
+"""Random histories of an operator who runs the commands that Keystead prints."""
