@@ -35,7 +35,6 @@ _PLACEHOLDER_FOR_ALL_KEYS: Final = 0
 """Takes the place of a key's hash in the counters that are not specific to one key."""
 _FILTER_CONDITION_SQL: Final = """
     (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
-    AND (:operations IS NULL OR operation IN (SELECT value FROM json_each(:operations)))
 """
 _SELECT_TIME_SLOT_COUNTS: Final = f"""
     SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*)
@@ -54,6 +53,7 @@ _SELECT_BUSIEST_KEYS: Final = f"""
         SELECT key, sum(events) AS total FROM counters
         WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_PLACEHOLDER_FOR_ALL_KEYS}
             AND {_FILTER_CONDITION_SQL}
+            AND (:operations IS NULL OR operation IN (SELECT value FROM json_each(:operations)))
         GROUP BY key HAVING total > 0 ORDER BY total DESC LIMIT {MAX_RANKING_ENTRIES}
     ) AS busiest CROSS JOIN counted_keys ON account = :account AND counted_keys.key = busiest.key ORDER BY total DESC
 """  # noqa: S608 - only constants
@@ -115,6 +115,8 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
         "has_error": query.has_error,
         "operations": msgspec.json.encode(list_counted_operations(query)).decode() if query.effects else None,
     }
+    # Each slot has its own statement, and SQLite would parse the list of operations again for each.
+    counted_operations = frozenset(list_counted_operations(query))
     periods = [[0, 0] for _ in range(query.periods)]
     callers, operations = Counter[str](), Counter[str]()
     limit = MAX_COUNTERS_PER_QUERY // modules
@@ -129,7 +131,8 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
         for caller, operation, has_error, events, _ in rows:
-            if events > 0:  # negative if a change was corrected in the slot after its own
+            # A counter is negative if a change was corrected in the slot after its own.
+            if events > 0 and (not query.effects or operation in counted_operations):
                 period[has_error] += events
                 callers[caller] += events
                 operations[operation] += events
