@@ -4,10 +4,9 @@ import asyncio
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from ipaddress import ip_address
+from contextlib import ExitStack
 from itertools import cycle
 from pathlib import Path
 from statistics import median
@@ -15,9 +14,7 @@ from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
 import uvloop
-from cryptography import x509
 
-from benchmarks.ports import find_free_port, wait_for_port
 from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
 from keystead.core.kmip import ttlv
@@ -25,9 +22,7 @@ from keystead.core.kmip.constants import ObjectType, Operation, Tag
 from keystead.core.kmip.messages import MAX_BATCH_ITEMS, V1_0
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient, create_tls_context
-from tests.acceptance.kmip_setup import KMIP_OPTIONS, KmipClientFiles, add_client
-from tests.certificates import create_localhost_certificate
-from tests.cluster.control_plane import run_background_process
+from tests.acceptance.kmip_setup import KMIP_OPTIONS, KmipClientFiles, add_client, run_pykmip_server
 
 _SMALL_OBJECT_COUNT: Final = 100
 _CONNECTION_COUNTS: Final = (1, 16)
@@ -90,7 +85,10 @@ def _measure_pairs(options: Options) -> list[Figure]:
             )
             for name in ("few", "many")
         )
-        pykmip, single = (stack.enter_context(_run_pykmip(Path(folder) / name, few)) for name in ("pykmip", "single"))
+        pykmip, single = (
+            stack.enter_context(run_pykmip_server(Path(folder) / name, few, Path(sys.executable)))
+            for name in ("pykmip", "single")
+        )
         baseline = f"PyKMIP, {_SMALL_OBJECT_COUNT} objects"
         loads = {
             baseline: (pykmip, _create_objects(pykmip, _SMALL_OBJECT_COUNT)),
@@ -115,19 +113,6 @@ def _measure_pairs(options: Options) -> list[Figure]:
         )
         for (name, connections), values in rates.items()
     ]
-
-
-@contextmanager
-def _run_pykmip(directory: Path, client: KmipClientFiles) -> Iterator[KmipClientFiles]:
-    """Run a PyKMIP server that accepts this client, and yield the client's settings for it."""
-    directory.mkdir()
-    certificate, _ = create_localhost_certificate(directory, x509.IPAddress(ip_address("127.0.0.1")))
-    port, program = find_free_port(), Path(__file__).with_name("pykmip_server.py")
-    # Without -P, this file would hide PyKMIP's package of the same name.
-    command = (sys.executable, "-P", program, directory, str(port), client.certificate)
-    with run_background_process(directory / "output.log", *command):
-        wait_for_port(port)
-        yield client._replace(host="127.0.0.1", port=port, authority=certificate)
 
 
 def _create_objects(files: KmipClientFiles, count: int) -> list[_Exchange]:

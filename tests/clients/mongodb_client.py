@@ -1,7 +1,7 @@
 """Encrypts and decrypts a field with MongoDB's driver, whose data keys a KMIP server protects.
 
 The arguments are MongoDB's address, the KMIP address, the file with the certificate and its key, and the authority.
-Prints the ID of the KMIP object of each mode.
+Prints the ID of the KMIP object of each mode. With a fifth argument, it only stores a field or only reads that field.
 """
 
 import sys
@@ -10,9 +10,11 @@ from bson.codec_options import CodecOptions
 from pymongo import MongoClient
 from pymongo.encryption import Algorithm, ClientEncryption
 
+ALGORITHM = Algorithm.AEAD_AES_256_CBC_HMAC_SHA_512_Random
+
 
 def main():
-    database, endpoint, certificate, authority = sys.argv[1:]
+    database, endpoint, certificate, authority, *step = sys.argv[1:]
     tls = {"kmip": {"tlsCAFile": authority, "tlsCertificateKeyFile": certificate}}
     with MongoClient(database, serverSelectionTimeoutMS=120_000) as mongodb:
 
@@ -20,10 +22,17 @@ def main():
             providers = {"kmip": {"endpoint": endpoint}}
             return ClientEncryption(providers, "vault.keys", mongodb, CodecOptions(), kms_tls_options=tls)
 
-        for master_key in ({}, {"delegated": True}):
+        if step == ["store"]:
+            with connect() as writer:
+                encrypted = writer.encrypt("message", ALGORITHM, writer.create_data_key("kmip", master_key={}))
+            mongodb.shop.orders.insert_one({"card": encrypted})
+        if step == ["read"]:
+            with connect() as reader:
+                print(reader.decrypt(mongodb.shop.orders.find_one()["card"]))
+        for master_key in () if step else ({}, {"delegated": True}):
             with connect() as writer:
                 data_key = writer.create_data_key("kmip", master_key=master_key)
-                encrypted = writer.encrypt("message", Algorithm.AEAD_AES_256_CBC_HMAC_SHA_512_Random, data_key)
+                encrypted = writer.encrypt("message", ALGORITHM, data_key)
             with connect() as reader:  # a new one has no cached data key
                 assert reader.decrypt(encrypted) == "message"
                 print(reader.get_key(data_key)["masterKey"]["keyId"])

@@ -58,6 +58,14 @@ class MemoryObjectStore:
 
     describe = get
 
+    async def find_by_id(self, caller, key_id):
+        return self.objects.get(key_id)
+
+    async def create_imported(self, caller, new, imported_id):
+        (created,) = await self.create(caller, [new])
+        self.objects[imported_id] = structs.replace(self.objects.pop(created.key_id), key_id=imported_id)
+        self.names = {name: imported_id if key == created.key_id else key for name, key in self.names.items()}
+
     async def find(self, caller, name):
         return self.objects.get(self.names.get(name))
 

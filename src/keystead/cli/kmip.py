@@ -113,6 +113,50 @@ def add_rsa_certificate(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: J
     raise typer.Exit(rsa_certificate.add_rsa_certificate(data, as_json=as_json))
 
 
+@app.command("import")
+def import_objects(  # noqa: PLR0913, options of a command
+    source: Annotated[str, typer.Argument(help="The old KMIP server: HOST or HOST:PORT.")],
+    *,
+    source_ca: Annotated[Path, typer.Option(metavar="FILE", help="The certificates that verify the old server.")],
+    certificate: Annotated[Path, typer.Option(metavar="FILE", help="The certificate that the client uses there.")],
+    key: Annotated[Path, typer.Option(metavar="FILE", help="The private key of that certificate.")],
+    source_name: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="The name in the old server's certificate.", show_default="its host"),
+    ] = None,
+    target: Annotated[
+        str | None, typer.Option(metavar="HOST:PORT", help="Keystead's KMIP service.", show_default="this host's")
+    ] = None,
+    target_ca: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Keystead's ca.pem.", show_default="this host's")
+    ] = None,
+    target_certificate: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="The client's certificate for Keystead.", show_default="the same"),
+    ] = None,
+    target_key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="The private key of that certificate.")
+    ] = None,
+    identifiers: Annotated[
+        list[str] | None, typer.Option("--id", metavar="ID", help="Copy only this object. Can be repeated.")
+    ] = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Copy a client's objects from another KMIP server, with their IDs, and compare them. Can be repeated."""
+    from keystead.admin.kmip import import_objects as command
+    from keystead.admin.kmip.connection import ServerAccess
+
+    if (target_certificate is None) != (target_key is None):
+        raise UsageError("TLS needs a certificate and its key", "give both --target-certificate and --target-key")
+    address, authority = command.locate_target(data, target, target_ca)
+    old = ServerAccess(address=source, authority=source_ca, certificate=certificate, key=key, tls_name=source_name)
+    new = ServerAccess(
+        address=address, authority=authority, certificate=target_certificate or certificate, key=target_key or key
+    )
+    raise typer.Exit(command.import_objects(old, new, identifiers or (), as_json=as_json))
+
+
 @app.command("create-key")
 def create_key(
     client: Annotated[str, typer.Argument(help="Name of the client, in the account of your AWS credentials.")],

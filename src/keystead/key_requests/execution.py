@@ -194,7 +194,8 @@ class RequestExecutor:
                     or await self._are_records_durable(admitted, located)
                 )
             else:
-                is_done = await self._write(admitted, outcome, outcome.change)
+                outcome = await self._give_up_taken_names(admitted, item, outcome, outcome.change)
+                is_done = outcome.change is not None and await self._write(admitted, outcome, outcome.change)
             if is_done:
                 is_first = outcome.code == PARTIAL_BATCH_STATUS_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
@@ -209,6 +210,16 @@ class RequestExecutor:
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
+
+    async def _give_up_taken_names(
+        self, admitted: AdmittedRequest, item: WorkItem, outcome: WorkItemResult, change: KeyTransaction
+    ) -> WorkItemResult:
+        """If other KMIP objects have names that a cancellation restores, have the module leave them out."""
+        taken = await self._records.list_taken_names(change) if admitted.operation.name == "CancelKeyDeletion" else []
+        if not taken:
+            return outcome
+        await self.unstored_changes.report_refusal(outcome, "AlreadyExistsException")
+        return await self._modules.submit(structs.replace(item, names=tuple(taken)), admitted.authenticated.voucher)
 
     def _reject_if_rolled_back(self, item: WorkItem, outcome: WorkItemResult, outdated_items: list[WorkItem]) -> None:
         """Raise KeyRolledBack if the primary keeps returning the same records, and modules have seen newer ones."""

@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.keys.record import KeyOwner, KeyRecord
+from keystead.core.keys.record import KeyOwner, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery, KeyReader, RecordQuery
 from keystead.core.operations import lookup as lookups
 from keystead.core.operations.lookup import (
@@ -113,6 +113,13 @@ class KeyRecordLoader:
         # Never read from a standby for a change: a stale record could make the change look already applied, and
         # then no write would detect the conflict.
         return self._cache.read_record(_build_query(reference), may_lag=not admitted.operation.has_extra_stages)
+
+    async def list_taken_names(self, change: KeyTransaction) -> list[str]:
+        """Return the index entries that a change adds although they exist already."""
+        added = [entry for entry in change.aliases if entry.target is not None]
+        return [
+            entry.name for entry in added if await self._reader.resolve_alias(entry.account, entry.region, entry.name)
+        ]
 
     async def _read_page(
         self,

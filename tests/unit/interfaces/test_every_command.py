@@ -60,6 +60,10 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "kmip revoke": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.USAGE),
     "kmip restore-policy": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "kmip add-rsa-certificate": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "kmip import": (
+        ("old", "--source-ca=a", "--certificate=b", "--key=c", *MISSING_DATA_OPTIONS),
+        ExitStatus.NOT_FOUND,
+    ),
     "kmip list-clients": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "kmip create-key": (("ceph", "photos", "--bits", "100", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
     "host add-service events": (("--root", "nowhere"), ExitStatus.NOT_FOUND),

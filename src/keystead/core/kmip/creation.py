@@ -64,13 +64,20 @@ def parse_create_key_pair_request(payload: Item, now: int) -> tuple[ObjectMetada
 
 def parse_register_request(payload: Item) -> tuple[ObjectMetadata, bytes]:
     """Parse a Register request, and return the metadata and the key material or secret of the object to store."""
+    block, material, embedded = read_registered_object(payload, Tag.TEMPLATE_ATTRIBUTE)
+    attributes = _merge_templates(_read_attributes(embedded), _read_template(payload.find(Tag.TEMPLATE_ATTRIBUTE)))
+    return describe_registered_object(block, material, attributes), material
+
+
+def read_registered_object(payload: Item, attributes_field: Tag) -> tuple[KeyBlock, bytes, list[Item]]:
+    """Return the key block of a Register request, its material, and the attributes inside its Key Value."""
     number = payload.require(Tag.OBJECT_TYPE).as_enumeration()
     if number not in TAG_BY_OBJECT_TYPE:
         problem = f"The object type {number} is not supported. Register AES keys, RSA keys or secret data."
         raise KmipError(Reason.FEATURE_NOT_SUPPORTED, problem)
     tag = TAG_BY_OBJECT_TYPE[ObjectType(number)]
     item = payload.require(tag)
-    payload.reject_other_fields((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE, tag))
+    payload.reject_other_fields((Tag.OBJECT_TYPE, attributes_field, tag))
     block, key_value = KeyBlock.from_item(item), item.require(Tag.KEY_BLOCK).require(Tag.KEY_VALUE)
     material = key_value.require(Tag.KEY_MATERIAL).as_bytes()
     if not 1 <= len(material) <= MAX_KEY_MATERIAL_BYTES:
@@ -78,15 +85,17 @@ def parse_register_request(payload: Item) -> tuple[ObjectMetadata, bytes]:
             Reason.INVALID_FIELD,
             f"The Key Material must have 1 to {MAX_KEY_MATERIAL_BYTES} bytes, not {len(material)}.",
         )
-    attributes = _merge_templates(
-        _read_attributes(key_value.find_all(Tag.ATTRIBUTE)), _read_template(payload.find(Tag.TEMPLATE_ATTRIBUTE))
-    )
+    return block, material, key_value.find_all(Tag.ATTRIBUTE)
+
+
+def describe_registered_object(block: KeyBlock, material: bytes, attributes: Sequence[Attribute]) -> ObjectMetadata:
+    """Return the metadata of an object to register, after checking its material against its algorithm and length."""
     stated = {names.CRYPTOGRAPHIC_ALGORITHM: block.algorithm, names.CRYPTOGRAPHIC_LENGTH: block.length}
     attributes = replace_values(attributes, *[Attribute.of(name, value) for name, value in stated.items() if value])
     if block.object_type is not ObjectType.SECRET_DATA:
         block = _set_algorithm_and_length(block, attributes)
         _check_key_material(block, material)
-    return ObjectMetadata(block, attributes), material
+    return ObjectMetadata(block, attributes)
 
 
 def encode_new_aes_key_metadata(name: str, bits: int, now_seconds: int) -> bytes:
@@ -121,18 +130,17 @@ def _read_attributes(items: Iterable[Item]) -> tuple[Attribute, ...]:
     for attribute in attributes:
         if get_rule(attribute.name).access is AttributeMutability.NEVER:
             raise KmipError(Reason.INVALID_FIELD, f"Only the server sets the attribute {attribute.name}.")
-    return _number_attributes_with_same_name(attributes)
+    return number_attributes(attributes)
 
 
 def _merge_templates(general: Sequence[Attribute], specific: Sequence[Attribute]) -> tuple[Attribute, ...]:
     """Merge two attribute lists. If both have an attribute that may occur only once, the one in ``specific`` wins."""
     overridden = {attribute.name for attribute in specific if not get_rule(attribute.name).is_repeatable}
-    return _number_attributes_with_same_name(
-        [*[attribute for attribute in general if attribute.name not in overridden], *specific]
-    )
+    return number_attributes([*[attribute for attribute in general if attribute.name not in overridden], *specific])
 
 
-def _number_attributes_with_same_name(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
+def number_attributes(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
+    """Give the instances of each attribute the indexes from 0, and reject a repetition that is not allowed."""
     indexed: list[Attribute] = []
     latest: dict[str, list[Attribute]] = {}
     for attribute in attributes:

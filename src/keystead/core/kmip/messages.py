@@ -120,6 +120,26 @@ def _read_batch_item(item: Item) -> BatchItem:
     )
 
 
+def encode_request(version: Version, operation: int, fields: Iterable[Item]) -> bytes:
+    """Return a request message with one operation."""
+    header = ttlv.build_structure_item(
+        Tag.REQUEST_HEADER, version.to_item(), ttlv.build_integer_item(Tag.BATCH_COUNT, 1)
+    )
+    payload = ttlv.build_structure_item(Tag.REQUEST_PAYLOAD, *fields)
+    item = ttlv.build_structure_item(Tag.BATCH_ITEM, ttlv.build_enumeration_item(Tag.OPERATION, operation), payload)
+    return ttlv.encode(ttlv.build_structure_item(Tag.REQUEST_MESSAGE, header, item))
+
+
+def read_response(message: Item) -> Item:
+    """Return the payload of a response to one operation; raises KmipError if it has failed."""
+    item = message.require(Tag.BATCH_ITEM)
+    if item.require(Tag.RESULT_STATUS) == _SUCCESS_RESULT_STATUS:
+        return item.find(Tag.RESPONSE_PAYLOAD) or ttlv.build_structure_item(Tag.RESPONSE_PAYLOAD)
+    reason, text = item.find(Tag.RESULT_REASON), item.find(Tag.RESULT_MESSAGE)
+    number = Reason.GENERAL_FAILURE if reason is None else reason.as_enumeration()
+    raise KmipError(number, f"Result Reason {number}" if text is None else text.as_text())
+
+
 def encode_success(request: BatchItem, fields: Iterable[Item | None]) -> bytes:
     """Return the batch item with an operation's result."""
     operation = ttlv.build_enumeration_item(Tag.OPERATION, request.operation)

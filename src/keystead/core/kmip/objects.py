@@ -5,7 +5,7 @@ nothing that is derived from the value. Even a digest would let anyone who reads
 offline.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import Final
 
 import msgspec
@@ -41,6 +41,15 @@ _LAST_STATE_THAT_ALLOWS_EDITING: Final = {
 """For each kind of attribute, the last lifecycle state of an object in which a client may still change it."""
 
 
+def remove_names(attributes: Iterable[Attribute], unwanted: Container[str]) -> tuple[Attribute, ...]:
+    """Return the attributes without the Names that have these values."""
+    return tuple(
+        attribute
+        for attribute in attributes
+        if attribute.name != names.NAME_ATTRIBUTE or attribute.value.require(Tag.NAME_VALUE).as_text() not in unwanted
+    )
+
+
 class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
     """The metadata that is stored with an object's value."""
 
@@ -51,17 +60,7 @@ class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
         """Return the metadata without the unique names that do not have one of these digests."""
         unique = names.list_unique_names(self.attributes)
         lost = {name for name in unique if compute_name_digest(name) not in digests}
-        return self.without_names(lost) if lost else self
-
-    def without_names(self, unwanted: Container[str]) -> "ObjectMetadata":
-        """Return the metadata without the Name attributes that have these values."""
-        kept = [
-            attribute
-            for attribute in self.attributes
-            if attribute.name != names.NAME_ATTRIBUTE
-            or attribute.value.require(Tag.NAME_VALUE).as_text() not in unwanted
-        ]
-        return ObjectMetadata(self.block, tuple(kept))
+        return ObjectMetadata(self.block, remove_names(self.attributes, lost)) if lost else self
 
     def encode(self) -> bytes:
         """Serialize the metadata for storage; raises KmipError if it is too large."""

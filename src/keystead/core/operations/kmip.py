@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from keystead.core.keys.kmip import (
     build_index_changes,
     compute_name_digest,
+    format_imported_id_index_entry,
     format_name_index_entry,
     get_owner_name,
     is_from_kmip_client,
@@ -113,15 +114,19 @@ def get_conditions_for_object_destruction(
 def identify_key_of_kmip_object(
     request: kmip.DescribeKmipObjectRequest, account: AccountId, region: Region
 ) -> LookupOfRequiredKeys:
-    """Identify the KMS key for a DescribeKmipObject request, either by key ID or by the object's owner and name."""
+    """Identify the KMS key for a DescribeKmipObject request, by key ID or by an index entry of the object."""
     reference: KeyReference
-    if request.key_id is not None and request.owner is None and request.name is None:
-        reference = parse_key_id_reference(request.key_id, account, region)
-    elif request.key_id is None and request.owner is not None and request.name is not None:
-        entry = format_name_index_entry(get_owner_name(request.owner), compute_name_digest(request.name))
-        reference = AliasReference(account, region, entry)
-    else:
-        raise build_validation_error("Specify either KeyId, or Owner and Name")
+    match request.key_id, request.owner, request.name, request.imported_id:
+        case str(key_id), None, None, None:
+            reference = parse_key_id_reference(key_id, account, region)
+        case None, str(owner), str(name), None:
+            entry = format_name_index_entry(get_owner_name(owner), compute_name_digest(name))
+            reference = AliasReference(account, region, entry)
+        case None, str(owner), None, str(imported_id):
+            entry = format_imported_id_index_entry(get_owner_name(owner), imported_id)
+            reference = AliasReference(account, region, entry)
+        case _:
+            raise build_validation_error("Specify either KeyId, or Owner with either Name or ImportedId")
     # Include the key material although it is not needed here. GetKmipObject usually follows and needs it, and hits the
     # module's cache only if it sends an identical record.
     return LookupOfRequiredKeys((KeyLookup(reference, "newest"),))
@@ -223,7 +228,7 @@ def update_object(
     )
     description = key.metadata.description
     if description.startswith(_DESCRIPTION_PREFIX):  # otherwise an administrator has replaced it
-        description = _format_description(before.owner, names)
+        description = _format_description(before.owner, names, key.metadata.kmip_imported_id)
     change = build_key_change(
         context,
         key,
@@ -255,9 +260,9 @@ def _choose_owner(claims: Claims, request: kmip.CreateKmipObjectsRequest) -> str
             raise ServiceError("AccessDeniedException", "A client can create objects only for itself.")
         return get_owner_name(claims.principal)
     # An administrator who chose the value would know the key that the client then uses.
-    if request.owner is None or any(new.value is not None for new in request.objects):
+    if request.owner is None or any(new.value or new.imported_id for new in request.objects):
         raise build_validation_error(
-            "A request that is signed with an access key must include Owner and must not include Value"
+            "A request that is signed with an access key must include Owner and must not include Value or ImportedId"
         )
     return get_owner_name(request.owner)
 
@@ -277,10 +282,11 @@ def _create_object(
         spec=SYMMETRIC_DEFAULT,
         usage=ENCRYPT_DECRYPT,
         origin="AWS_KMS",
-        description=_format_description(owner, names),
+        description=_format_description(owner, names, new.imported_id),
         versions=(),
         policy=b"",  # set by write_metadata
         recent=add_replay_protection_entry(context),
+        kmip_imported_id=new.imported_id,
     )
     token = context.vault.generate_encrypted_key_material(metadata, 1)
     metadata = replace(metadata, versions=(build_key_version(token, context.now, "CREATED"),))
@@ -316,9 +322,11 @@ def _compute_name_digests(names: Sequence[str]) -> tuple[bytes, ...]:
     return tuple(sorted(map(compute_name_digest, names)))
 
 
-def _format_description(owner: str, names: Sequence[str]) -> str:
+def _format_description(owner: str, names: Sequence[str], imported_id: str | None) -> str:
     """Return the Description of the KMS key that protects a KMIP object, so that administrators can find that key."""
-    return f'{_DESCRIPTION_PREFIX}"{names[0]}" of {owner}' if names else f"{_DESCRIPTION_PREFIX}of {owner}"
+    name = f'"{names[0]}" ' if names else ""
+    origin = f", imported with the ID {imported_id}" if imported_id else ""
+    return f"{_DESCRIPTION_PREFIX}{name}of {owner}{origin}"
 
 
 def _describe_stored_object(key: VerifiedKeyRecord) -> kmip.KmipObject:
@@ -333,6 +341,7 @@ def _build_object_response(metadata: KeyMetadata, attributes: bytes) -> kmip.Kmi
         revision=binding.revision,
         created=metadata.created // 1000,
         linked_key_id=binding.linked,
+        imported_id=metadata.kmip_imported_id,
         name_digests=list(binding.names),
     )
 

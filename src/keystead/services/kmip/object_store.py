@@ -5,7 +5,7 @@ no error that tells a client to retry, so a call waits for its quota and for una
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
 import msgspec
@@ -129,34 +129,42 @@ class KmipObjectStore:
             raise _convert_error(error) from None
         return created.objects
 
-    async def get(self, caller: KmipCaller, key_id: str) -> KmipObject:
-        """Return an object with its value."""
-        request = kmip.KmipObjectRequest(key_id=_require_key_id(key_id))
-        return await self._execute_with_retries(caller, kmip.GET_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject)
+    async def create_imported(self, caller: KmipCaller, new: NewKmipObject, imported_id: str) -> None:
+        """Create an object that keeps the ID that it has on another server."""
+        # Key IDs are looked up first, so the new object would be unreachable.
+        if await self.find_by_id(caller, imported_id) is not None:
+            raise ServiceError("AlreadyExistsException", "The client has an object with this ID already.")
+        (created,) = await self.create(caller, [msgspec.structs.replace(new, imported_id=imported_id)])
+        if created.imported_id is None:  # a module of the previous version has ignored it
+            await self.destroy(caller, created.key_id)
+            raise ServiceError("UnsupportedOperationException", "Finish the upgrade first: keystead upgrade finish")
 
-    async def describe(self, caller: KmipCaller, key_id: str) -> KmipObject:
+    async def get(self, caller: KmipCaller, identifier: str) -> KmipObject:
+        """Return the object with this key ID or imported ID, with its value."""
+        if is_key_id(identifier):
+            found = await _ignore_missing(self._get(caller, identifier))
+            if found is not None:
+                return found
+        imported = _require_object(await self._find_imported(caller, identifier))
+        return await self._get(caller, imported.key_id)
+
+    async def describe(self, caller: KmipCaller, identifier: str) -> KmipObject:
         """Return an object's metadata without its value, even if the KMS key that stores it is disabled."""
-        request = kmip.DescribeKmipObjectRequest(key_id=_require_key_id(key_id))
-        return await self._execute_with_retries(
-            caller, kmip.DESCRIBE_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject
-        )
+        return _require_object(await self.find_by_id(caller, identifier))
+
+    async def find_by_id(self, caller: KmipCaller, identifier: str) -> KmipObject | None:
+        """Return the object with this key ID or imported ID, without its value; None if there is none."""
+        found = None
+        if is_key_id(identifier):
+            found = await self._find(caller, lambda _: kmip.DescribeKmipObjectRequest(key_id=identifier))
+        return found or await self._find_imported(caller, identifier)
 
     async def find(self, caller: KmipCaller, name: str) -> KmipObject | None:
         """Return the client's object with this name, without its value; None if there is none."""
         if not 0 < len(name) <= kmip.MAX_NAME_CHARACTERS:
             await self.authenticate(caller)
             return None
-        try:
-            return await self._execute_with_retries(
-                caller,
-                kmip.DESCRIBE_KMIP_OBJECT_OPERATION,
-                lambda owner: kmip.DescribeKmipObjectRequest(owner=owner, name=name),
-                KmipObject,
-            )
-        except ServiceError as error:
-            if error.code != "NotFoundException":
-                raise
-            return None
+        return await self._find(caller, lambda owner: kmip.DescribeKmipObjectRequest(owner=owner, name=name))
 
     async def list_objects(self, caller: KmipCaller, after: str = "") -> AsyncIterator[KmipObject]:
         """Yield the client's objects after this key ID without their values, oldest first, reading pages as needed."""
@@ -174,7 +182,7 @@ class KmipObjectStore:
     ) -> KmipObject:
         """Replace all attributes and names; raises ConflictException unless the object still has this revision."""
         request = kmip.UpdateKmipObjectRequest(
-            key_id=_require_key_id(key_id), revision=revision, attributes=attributes, names=list(names)
+            key_id=key_id, revision=revision, attributes=attributes, names=list(names)
         )
         return await self._execute_with_retries(
             caller, kmip.UPDATE_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject
@@ -182,9 +190,25 @@ class KmipObjectStore:
 
     async def destroy(self, caller: KmipCaller, key_id: str) -> None:
         """Schedule the deletion of the KMS key that stores an object, and make the object's names available again."""
-        request = kmip.KmipObjectRequest(key_id=_require_key_id(key_id))
+        request = kmip.KmipObjectRequest(key_id=key_id)
         await self._execute_with_retries(
             caller, kmip.DESTROY_KMIP_OBJECT_OPERATION, lambda _: request, shapes.ScheduleKeyDeletionResponse
+        )
+
+    async def _get(self, caller: KmipCaller, key_id: str) -> KmipObject:
+        request = kmip.KmipObjectRequest(key_id=key_id)
+        return await self._execute_with_retries(caller, kmip.GET_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject)
+
+    async def _find_imported(self, caller: KmipCaller, identifier: str) -> KmipObject | None:
+        if not 0 < len(identifier) <= kmip.MAX_IMPORTED_ID_CHARACTERS:
+            return None
+        return await self._find(
+            caller, lambda owner: kmip.DescribeKmipObjectRequest(owner=owner, imported_id=identifier)
+        )
+
+    async def _find(self, caller: KmipCaller, build_request: Callable[[str], Shape]) -> KmipObject | None:
+        return await _ignore_missing(
+            self._execute_with_retries(caller, kmip.DESCRIBE_KMIP_OBJECT_OPERATION, build_request, KmipObject)
         )
 
     async def _list_page(self, caller: KmipCaller, marker: str | None) -> kmip.KmipObjectList:
@@ -264,10 +288,19 @@ class KmipObjectStore:
         await asyncio.sleep(delay)
 
 
-def _require_key_id(text: str) -> str:
-    if not is_key_id(text):
+async def _ignore_missing(reading: Awaitable[KmipObject]) -> KmipObject | None:
+    try:
+        return await reading
+    except ServiceError as error:
+        if error.code != "NotFoundException":
+            raise
+        return None
+
+
+def _require_object(found: KmipObject | None) -> KmipObject:
+    if found is None:
         raise ServiceError("NotFoundException", _NOT_FOUND_MESSAGE)
-    return text
+    return found
 
 
 def _convert_error(error: errors.KeysteadError) -> ServiceError:

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.core.kmip import attributes, creation, discovery, encryption, ttlv
+from keystead.core.kmip import attributes, creation, discovery, encryption, importing, ttlv
 from keystead.core.kmip.attributes import Attribute
 from keystead.core.kmip.constants import Operation, Reason, Tag
 from keystead.core.kmip.messages import Version
@@ -109,6 +109,11 @@ class KmipOperations:
 
     async def _register(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None
+        if payload.find(Tag.IMPORTED_ATTRIBUTES) is not None:
+            description, value, identifier = importing.parse_import_request(payload)
+            await self._store.create_imported(context.caller, _build_new_object(description, value), identifier)
+            context.placeholder = identifier
+            return (_build_unique_identifier_item(identifier),)
         (created,) = await self._store.create(
             context.caller, [_build_new_object(*creation.parse_register_request(payload))]
         )
@@ -149,7 +154,7 @@ class KmipOperations:
         name, identifier = search.unique_name, search.identifier
         if not search.is_listing:
             stored = await (
-                self._store.find(caller, name) if name is not None else self._find(caller, identifier or "")
+                self._store.find(caller, name) if name is not None else self._store.find_by_id(caller, identifier or "")
             )
             if stored is not None:
                 yield stored.key_id, self._decode(stored)
@@ -158,14 +163,6 @@ class KmipOperations:
             await asyncio.sleep(0)  # a page of large objects takes long to decode and match, and others are waiting
             with suppress(FormatError):  # an operator may have stored anything, which must not hide the other objects
                 yield listed.key_id, self._decode(listed)
-
-    async def _find(self, caller: KmipCaller, identifier: str) -> KmipObject | None:
-        try:
-            return await self._store.describe(caller, identifier)
-        except ServiceError as error:
-            if error.code != "NotFoundException":
-                raise
-            return None
 
     async def _get(self, context: BatchContext, payload: Item) -> Fields:
         # The last two make no difference, because no object is stored wrapped or is an elliptic curve key.
@@ -254,8 +251,9 @@ class KmipOperations:
 
     async def _destroy(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload)
-        self._decode(await self._store.describe(context.caller, identifier)).require_destroyable()
-        await self._store.destroy(context.caller, identifier)
+        stored = await self._store.describe(context.caller, identifier)
+        self._decode(stored).require_destroyable()
+        await self._store.destroy(context.caller, stored.key_id)
         self._cursors.forget(context.caller.client)
         return (_build_unique_identifier_item(identifier),)
 
@@ -297,7 +295,7 @@ class KmipOperations:
                 return result
             names = attributes.list_unique_names(new.description.attributes)
             try:
-                await self._store.update(caller, identifier, stored.revision, new.description.encode(), names)
+                await self._store.update(caller, stored.key_id, stored.revision, new.description.encode(), names)
             except ServiceError as error:
                 if error.code != "ConflictException":
                     raise
@@ -311,9 +309,10 @@ class KmipOperations:
         description = ObjectMetadata.decode(stored.attributes)
         if stored.name_digests is not None:
             description = description.keep_names(stored.name_digests)
-        return ManagedObject(
-            stored.key_id, description, stored.created, stored.linked_key_id, self._clock.now() // 1000
-        )
+        initial_date = attributes.find_value(description.attributes, attributes.INITIAL_DATE)
+        created = stored.created if initial_date is None else initial_date.as_date()
+        identifier = stored.imported_id or stored.key_id
+        return ManagedObject(identifier, description, created, stored.linked_key_id, self._clock.now() // 1000)
 
 
 def _build_new_object(description: ObjectMetadata, value: bytes | None) -> NewKmipObject:

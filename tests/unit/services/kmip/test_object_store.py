@@ -17,6 +17,7 @@ from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.kmip import (
     IDENTITY_POLICY_FOR_KMIP_CLIENTS,
     compute_name_digest,
+    format_imported_id_index_entry,
     format_name_index_entry,
     format_owner_index_entry,
 )
@@ -273,20 +274,18 @@ async def test_names_are_unique_for_each_client_and_follow_updates(site: Install
 
 @run_in_event_loop
 async def test_destroy_frees_the_names_and_can_be_undone(site: Installation) -> None:
-    """The deletion cannot be cancelled while another object has the name."""
-    key_id = await site.create(NAS, "a")
+    """The object comes back without a name that another object has taken."""
+    key_id = await site.create(NAS, "a", "b")
     await site.store.destroy(NAS, key_id)
     for call in (site.store.get, site.store.describe, site.store.destroy):
         with expect_service_error("NotFoundException"):
             await call(NAS, key_id)
     assert await site.list_ids() == []
     successor = await site.create(NAS, "a")
-    with expect_service_error("AlreadyExistsException"):
-        await site.call("CancelKeyDeletion", KeyId=key_id)
-    await site.store.destroy(NAS, successor)
     await site.call("CancelKeyDeletion", KeyId=key_id)
     await site.call("EnableKey", KeyId=key_id)
-    assert (await site.find_id("a"), await site.list_ids()) == (key_id, [key_id])
+    assert (await site.find_id("a"), await site.find_id("b")) == (successor, key_id)
+    assert (await site.store.describe(NAS, key_id)).name_digests == [compute_name_digest("b")]
     assert (await site.store.get(NAS, key_id)).value == SECRET
 
 
@@ -329,6 +328,49 @@ async def test_policies_and_searches_tell_objects_from_other_keys(site: Installa
         await site.call("ScheduleKeyDeletion", tool, KeyId=key_id)
     found = (await site.call("Keystead.SearchKeys"))["Keys"]
     assert {key["KeyMetadata"]["KeyId"]: key.get("KmipClient") for key in found} == {key_id: "nas", ordinary: None}
+
+
+@run_in_event_loop
+async def test_an_imported_id_is_unique_for_its_client_until_the_key_is_gone(site: Installation) -> None:
+    for caller in (NAS, CEPH):
+        await site.store.create_imported(caller, make_secret_object(value=caller.fingerprint), "17")
+    assert [(await site.store.get(caller, "17")).value for caller in (NAS, CEPH)] == [NAS.fingerprint, CEPH.fingerprint]
+    key_id = (await site.store.describe(NAS, "17")).key_id
+    await site.store.destroy(NAS, key_id)
+    assert await site.store.find_by_id(NAS, "17") is None
+    with expect_service_error("AlreadyExistsException"):
+        await site.store.create_imported(NAS, make_secret_object(), "17")
+    await site.call("CancelKeyDeletion", KeyId=key_id)
+    assert (await site.store.describe(NAS, "17")).key_id == key_id
+
+
+@run_in_event_loop
+async def test_an_imported_id_neither_reaches_nor_hides_the_key_with_that_id(site: Installation) -> None:
+    own, foreign = await site.create(NAS), await site.create(CEPH)
+    with expect_service_error("AlreadyExistsException"):
+        await site.store.create_imported(NAS, make_secret_object(), own)
+    await site.store.create_imported(NAS, make_secret_object(value=b"imported"), foreign)
+    assert [(await site.store.get(caller, foreign)).value for caller in (NAS, CEPH)] == [b"imported", SECRET]
+
+
+@run_in_event_loop
+async def test_a_forged_index_entry_gives_no_object_under_an_imported_id(site: Installation) -> None:
+    entry = AliasChange(ACCOUNT, REGION, format_imported_id_index_entry("nas", "17"), await site.create(NAS), None)
+    await site.repository.apply(KeyTransaction((), (entry,)))
+    with expect_service_error("KMSInternalException"):
+        await site.store.get(NAS, "17")
+
+
+@run_in_event_loop
+async def test_only_the_client_imports_and_only_at_format_level_5(site: Installation) -> None:
+    new = {"Attributes": "eA==", "RandomBytes": 1, "ImportedId": "17"}
+    with expect_service_error("ValidationException"):
+        await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="nas", Objects=[new])
+    vault = site.domain.hosts[0].module.vault
+    vault.permitted_level = PermittedFormatLevel()
+    vault.permitted_level.raise_to(4)
+    with expect_service_error("UnsupportedOperationException"):
+        await site.store.create_imported(NAS, make_secret_object(), "17")
 
 
 @run_in_event_loop

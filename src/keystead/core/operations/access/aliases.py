@@ -136,7 +136,7 @@ def build_alias_exists_error(change: AliasChange) -> ServiceError:
     if change.name.startswith(KMIP_INDEX_PREFIX):
         return ServiceError(
             "AlreadyExistsException",
-            "Another KMIP object of the same client has this name. Rename or destroy it first.",
+            "Another KMIP object of the same client has this name, or has or had this imported ID.",
         )
     arn = alias_arn(change.region, change.account, change.name)
     return ServiceError("AlreadyExistsException", f"An alias with the name {arn} already exists")

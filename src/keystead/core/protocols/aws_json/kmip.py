@@ -41,6 +41,8 @@ class NewKmipObject(Shape, frozen=True, kw_only=True):
     names: Names | None = None
     value: Annotated[bytes, Meta(min_length=1, max_length=MAX_VALUE_BYTES)] | None = None
     random_bytes: Annotated[int, Meta(ge=1, le=MAX_RANDOM_VALUE_BYTES)] | None = None
+    imported_id: ImportedId | None = None
+    """The ID that the object has on the server from which its client copies it."""
 
 
 class KmipObject(Shape, frozen=True, kw_only=True):
@@ -54,6 +56,7 @@ class KmipObject(Shape, frozen=True, kw_only=True):
     """Seconds since the epoch."""
     linked_key_id: str | None = None
     """The other half of a pair."""
+    imported_id: str | None = None
     name_digests: list[bytes] | None = None
     """The SHA-256 of each name that the object holds. The attributes may list a name that it has lost."""
     value: bytes | None = None
@@ -82,11 +85,12 @@ class KmipObjectRequest(Shape, frozen=True, kw_only=True):
 
 
 class DescribeKmipObjectRequest(Shape, frozen=True, kw_only=True):
-    """Finds an object by its key ID, or by its owner and one of its names."""
+    """Finds an object by its key ID, or by its owner and either one of its names or its imported ID."""
 
     key_id: shapes.KeyIdType | None = None
     owner: UserName | None = None
     name: Name | None = None
+    imported_id: ImportedId | None = None
 
 
 class ListKmipObjectsRequest(Shape, frozen=True, kw_only=True):

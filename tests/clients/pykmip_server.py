@@ -1,4 +1,4 @@
-"""PyKMIP's server on SQLite, for comparison. The arguments are a directory, a port and the client's certificate."""
+"""PyKMIP's server on SQLite. The arguments are a directory, a port and the client's certificate."""
 
 import sys
 from pathlib import Path
