@@ -13,7 +13,7 @@ from tests.hosts.virtual_machines import VirtualMachine, build_root_disk
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
 PAGE = "disk-encryption.md"
-WAIT_FOR_KEYS = "for _ in $(seq 60); do keystead status && exit; sleep 1; done; exit 1"
+WAIT_FOR_KEYS = "for _ in $(seq 20); do keystead status && exit; sleep 1; done; exit 1"
 
 
 def read_script(heading: str) -> str:
