@@ -28,6 +28,10 @@ def main() -> int:
 
             gc.freeze()
             return supervise(plan, int(watchdog), is_restart=bool(restart_flag))
+        case ["open-backup-keys"]:
+            from keystead.bootstrap.backup_proof import run  # noqa: PLC0415
+
+            return run()
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
             # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
             from keystead.admin.status.health import show_health  # noqa: PLC0415

@@ -15,7 +15,25 @@ S3SettingsOption = Annotated[
     typer.Option(metavar="FILE", help="TOML file with the access key, region and endpoint for a target in S3."),
 ]
 
+RecoveryKeyOption = Annotated[Path, typer.Option(metavar="FILE", help="The file with the recovery key.")]
+NewRecoveryKeyOption = Annotated[
+    Path, typer.Option(metavar="FILE", help="The file with the recovery key, which is created if it does not exist.")
+]
+FromOption = Annotated[
+    str | None,
+    typer.Option("--from", metavar="DIRECTORY-OR-URL", help="The target with the encrypted backups, or one such file."),
+]
+BackupChoiceOption = Annotated[
+    str | None,
+    typer.Option("--backup", metavar="PATH", help="Use only backups whose path in the target begins with this text."),
+]
+
 app = typer.Typer(name="backup", help="Back up the whole installation while it is running.")
+
+recipient_app = typer.Typer(
+    name="recipient", help="Change the recovery keys that open new backups.", no_args_is_help=True
+)
+app.add_typer(recipient_app)
 
 
 @app.callback(invoke_without_command=True)
@@ -31,18 +49,168 @@ def backup(
         typer.Option(min=1, help="Keep this many backups in that directory, and delete older ones."),
     ] = None,
     with_root_slots: Annotated[
-        bool, typer.Option("--with-root-slots", help="Include the modules' root secrets, unencrypted.")
+        bool, typer.Option("--with-root-slots", help="Include the modules' root secrets.")
     ] = False,
+    encrypt_with: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Encrypt and test the backup, with this file from keystead backup keygen."),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create a backup, unless a subcommand is given."""
+    """Write one backup file, which is unencrypted by default, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
         return
     if to is None:
-        raise UsageError("no backup file was specified", "specify one with --to")
+        raise UsageError(
+            "no backup file was specified",
+            "specify one with --to, or set up automatic backups with keystead backup setup",
+        )
+    if encrypt_with is not None:
+        from keystead.admin.backup.single import take_encrypted_backup
+
+        raise typer.Exit(
+            take_encrypted_backup(data, to, encrypt_with, keep, root_slots=with_root_slots, as_json=as_json)
+        )
     from keystead.admin.backup.commands import take_backup
 
     raise typer.Exit(take_backup(data, to, keep=keep, root_slots=with_root_slots, as_json=as_json))
+
+
+@app.command("setup")
+def set_up(
+    *,
+    to: Annotated[
+        str, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
+    ],
+    recovery_key: NewRecoveryKeyOption,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    s3_settings: S3SettingsOption = None,
+    root_slots: Annotated[
+        bool | None,
+        typer.Option(
+            "--with-root-slots/--without-root-slots",
+            help="Whether to include the modules' root secrets.",
+            show_default="unless the domain has a recovery member",
+        ),
+    ] = None,
+    keep: Annotated[
+        int | None, typer.Option(min=1, max=10_000, help="Always keep this many full backups.", show_default="7")
+    ] = None,
+    keep_days: Annotated[
+        int | None, typer.Option(min=0, max=36_500, help="Keep every backup for this many days.", show_default="14")
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Set up automatic backups: encrypted full backups that are tested, and every change within seconds."""
+    from keystead.admin.backup.setup import SetupOptions, set_up_backups
+
+    options = SetupOptions(
+        target=to,
+        recovery_key=recovery_key,
+        s3_settings=s3_settings,
+        root_secrets=root_slots,
+        keep=keep,
+        keep_days=keep_days,
+    )
+    raise typer.Exit(set_up_backups(data, options, as_json=as_json))
+
+
+@app.command("now")
+def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+    """Take the next automatic full backup now, and wait until it is tested and stored."""
+    from keystead.admin.backup.setup import take_backup_now
+
+    raise typer.Exit(take_backup_now(data, as_json=as_json))
+
+
+@app.command("list")
+def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+    """List this host's automatic backups, and the shredded or suspended keys that each can bring back."""
+    from keystead.admin.backup.listing import list_backups
+
+    raise typer.Exit(list_backups(data, as_json=as_json))
+
+
+@app.command()
+def drill(
+    *,
+    recovery_key: RecoveryKeyOption,
+    source: FromOption = None,
+    s3_settings: S3SettingsOption = None,
+    backup_path: BackupChoiceOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Restore into a scratch directory and use the keys. Fails on any gap. By default, tests this host's target."""
+    from keystead.admin.backup.continuous import parse_replay_options
+    from keystead.admin.backup.from_target import run_drill
+
+    if source is None and s3_settings is not None:
+        raise UsageError("--s3-settings applies only to the target after --from", "specify both, or neither")
+    replay = None if source is None else parse_replay_options(source, s3_settings, None)
+    raise typer.Exit(run_drill(data, replay, recovery_key, backup_path, as_json=as_json))
+
+
+@recipient_app.command("add")
+def add_recipient(
+    *, recovery_key: NewRecoveryKeyOption, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+) -> None:
+    """Encrypt new backups to another recovery key too."""
+    from keystead.admin.backup.setup import change_recipients
+
+    raise typer.Exit(change_recipients(data, recovery_key, [], as_json=as_json))
+
+
+@recipient_app.command("replace")
+def replace_recipients(
+    fingerprints: Annotated[
+        list[str] | None, typer.Argument(help="The recipients to replace, as in keystead status.", show_default="all")
+    ] = None,
+    *,
+    recovery_key: NewRecoveryKeyOption,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Encrypt new backups to another recovery key instead."""
+    from keystead.admin.backup.setup import change_recipients
+
+    raise typer.Exit(change_recipients(data, recovery_key, fingerprints or None, as_json=as_json))
+
+
+@recipient_app.command("remove")
+def remove_recipient(
+    fingerprint: Annotated[str, typer.Argument(help="The recipient, as in keystead status.")],
+    *,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Stop encrypting new backups to a recovery key."""
+    from keystead.admin.backup.setup import change_recipients
+
+    raise typer.Exit(change_recipients(data, None, [fingerprint], as_json=as_json))
+
+
+@app.command("keygen")
+def write_keys(
+    *,
+    recovery_key: Annotated[
+        list[Path], typer.Option(metavar="FILE", help="A recovery key, which is created if necessary. Can be repeated.")
+    ],
+    output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.")],
+    as_json: JsonOption = False,
+) -> None:
+    """Write the file for --encrypt-with, for containers and Kubernetes, which have no automatic backups."""
+    from keystead.admin.backup.single import write_keys_file
+
+    raise typer.Exit(write_keys_file(recovery_key, output, as_json=as_json))
+
+
+@app.command("write", hidden=True)
+def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
+    """Write the backup that the coordinator has asked for. Only systemd and keystead up run this."""
+    from keystead.admin.backup.writer import serve_requests
+
+    raise typer.Exit(serve_requests(data))
 
 
 @app.command()
@@ -77,9 +245,15 @@ def configure_continuous_backup(
     raise typer.Exit(enable_continuous_backup(data, to, s3_settings, as_json=as_json))
 
 
-def restore(
-    archive: BackupFileArgument,
+def restore(  # noqa: PLR0913 - one for each option
+    archive: Annotated[Path | None, typer.Argument(help="An unencrypted backup file, instead of --from.")] = None,
     *,
+    source: FromOption = None,
+    recovery_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The recovery key, for --from.")] = None,
+    backup_path: BackupChoiceOption = None,
+    accept_gap: Annotated[
+        bool, typer.Option("--accept-gap", help="With --from: restore even if changes or keys are missing.")
+    ] = False,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     against: Annotated[
         Path | None, typer.Option(help="Compare with the data directory being replaced, and show what would be lost.")
@@ -101,13 +275,29 @@ def restore(
     as_json: JsonOption = False,
 ) -> None:
     """Restore a backup to a data directory, which must be new or empty."""
+    if source is not None:
+        if archive is not None or changes_from is not None or recovery_key is None:
+            raise UsageError(
+                "options are missing or conflict",
+                "use --from with --recovery-key, and with no backup file or --changes-from",
+            )
+        from keystead.admin.backup.continuous import parse_replay_options
+        from keystead.admin.backup.from_target import RestoreOptions, restore_from_target
+
+        replay = parse_replay_options(source, s3_settings, until)
+        options = RestoreOptions(source=replay, recovery_key=recovery_key, backup=backup_path, against=against)
+        raise typer.Exit(restore_from_target(options, data, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json))
+    if archive is None or recovery_key is not None or backup_path is not None or accept_gap:
+        raise UsageError(
+            "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"
+        )
     if changes_from is not None:
         from keystead.admin.backup.commands import restore_with_continuous_backup
         from keystead.admin.backup.continuous import parse_replay_options
 
-        source = parse_replay_options(changes_from, s3_settings, until)
+        replay = parse_replay_options(changes_from, s3_settings, until)
         raise typer.Exit(
-            restore_with_continuous_backup(archive, data, against, source, dry_run=dry_run, as_json=as_json)
+            restore_with_continuous_backup(archive, data, against, replay, dry_run=dry_run, as_json=as_json)
         )
     if until is not None or s3_settings is not None:
         raise UsageError(

@@ -5,11 +5,15 @@ Commands use it before the first start of a new version too, when the table may 
 
 from typing import Final, NamedTuple
 
-from keystead.persistence.database import Queries, Statement, Value
+from keystead.core.backup_catalog import BackupEntry, Proof
+from keystead.persistence.database import Database, Queries, Statement, Value
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 
 _FIRST_REVISION_WITH_DOMAIN_KEYS: Final = "0007"
 _FIRST_REVISION_WITH_ROOT_SECRETS: Final = "0013"
+_SELECT_LAST_TEST: Final = (
+    "SELECT proof, taken FROM backups WHERE proof IN ('proved', 'checked') ORDER BY taken DESC LIMIT 1"
+)
 _CORRECT_FUTURE_TIMES: Final = "UPDATE backups SET taken = ? WHERE taken > ?"
 
 
@@ -19,6 +23,10 @@ class BackupContent(NamedTuple):
     domain_version: int
     has_root_secrets: bool | None
     """None if that was not recorded."""
+    proof: Proof | None = None
+    """None for an unencrypted backup, which is not tested."""
+    permits_drop: bool = True
+    """False for an automatic backup on the host's own disk."""
 
 
 def build_backup_statements(
@@ -30,17 +38,47 @@ def build_backup_statements(
         row["domain_keys"] = domain_keys
     if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.has_root_secrets is not None:
         row["has_root_secrets"] = int(content.has_root_secrets)
+    if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS and content.proof is not None:
+        row["proof"] = content.proof.value
+        row["permits_drop"] = int(content.permits_drop)
     insert = f"INSERT INTO backups ({', '.join(row)}) VALUES ({', '.join('?' * len(row))})"  # noqa: S608 - our names
     # A backup that was taken while the clock was ahead would otherwise go on counting as the last one.
     return [(_CORRECT_FUTURE_TIMES, (taken - 1, taken - 1)), (insert, tuple(row.values()))]
 
 
+async def record_encrypted_backup(database: Database, entry: BackupEntry, *, permits_drop: bool) -> None:
+    """Record a backup that a coordinator has stored; raises RepositoryUnavailable."""
+    content = BackupContent(entry.domain_version, entry.has_root_secrets, entry.proof, permits_drop)
+    domain_keys = bytes.fromhex("".join(entry.domain_keys))
+    revision = await _read_revision(database)
+    statements = build_backup_statements(revision, bytes.fromhex(entry.id), entry.taken, domain_keys, content)
+    await database.write(lambda transaction: transaction.execute_all(statements))
+
+
+async def has_content_columns(database: Queries) -> bool:
+    """Whether the table says what each backup contains. Raises RepositoryUnavailable."""
+    return await _read_revision(database) >= _FIRST_REVISION_WITH_ROOT_SECRETS
+
+
 async def read_last_backup_content(database: Queries) -> BackupContent | None:
     """Return what the last backup contains; None if there is no backup. Raises RepositoryUnavailable."""
-    revision = (await database.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
-    column = "has_root_secrets" if revision >= _FIRST_REVISION_WITH_ROOT_SECRETS else "NULL"
-    rows = await database.fetch(f"SELECT version, {column} FROM backups ORDER BY taken DESC LIMIT 1")  # noqa: S608
+    columns = "has_root_secrets, proof" if await has_content_columns(database) else "NULL, NULL"
+    rows = await database.fetch(f"SELECT version, {columns} FROM backups ORDER BY taken DESC LIMIT 1")  # noqa: S608
     if not rows:
         return None
-    version, has_root_secrets = rows[0]
-    return BackupContent(version, None if has_root_secrets is None else bool(has_root_secrets))
+    version, has_root_secrets, proof = rows[0]
+    return BackupContent(
+        version,
+        None if has_root_secrets is None else bool(has_root_secrets),
+        Proof(proof) if proof in tuple(Proof) else None,
+    )
+
+
+async def read_last_test(database: Queries) -> tuple[Proof, int] | None:
+    """Return the result and time of the last backup that was proved or checked. Raises RepositoryUnavailable."""
+    rows = await database.fetch(_SELECT_LAST_TEST) if await has_content_columns(database) else ()
+    return (Proof(rows[0][0]), rows[0][1]) if rows else None
+
+
+async def _read_revision(database: Queries) -> str:
+    return str((await database.fetch(SELECT_INSTALLED_REVISIONS))[-1][0])

@@ -12,6 +12,7 @@ from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
+from keystead.persistence.backups import has_content_columns
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
 _ROTATION_COLUMNS: Final = (
@@ -83,9 +84,12 @@ class SqlRotationRepository(RotationRepository):
     async def list_domain_keys_needed_by_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys needed to restore each backup that was taken after this time.
 
-        Backups that did not record their domain keys are skipped.
+        Backups that did not record their domain keys are skipped, and so are automatic ones on a host's own disk.
         """
-        rows = await self._database.fetch(SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS, (after,))
+        statement = SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS
+        if await has_content_columns(self._database):
+            statement += " AND COALESCE(permits_drop, 1) = 1"
+        rows = await self._database.fetch(statement, (after,))
         return [frozenset(map(DomainKeyId, _split_domain_key_ids(ids))) for (ids,) in rows]
 
     async def list_lagging_replicas(self) -> Sequence[str]:

@@ -6,6 +6,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.continuous_files import read_policy, read_state_file
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
@@ -18,6 +19,7 @@ from keystead.core.domain.state import DomainState, RootSecretStorageKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.output.formatting import format_command
+from keystead.services.coordinator.continuous_backup import state_files
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
@@ -28,6 +30,9 @@ def format_backup_command(data: Path, stem: str = "keystead") -> str:
 
     The backup includes the root secrets if it can, unless the operators have chosen a recovery member instead.
     """
+    with suppress(OSError):
+        if read_policy(data) is not None:
+            return format_command("backup", "now", data=data)
     names = chain([f"{stem}.backup"], (f"{stem}-{number}.backup" for number in count(2)))
     words = ["backup", "--to", next(name for name in names if not os.path.lexists(name))]
     # If these files are unreadable, the backup command itself reports that.
@@ -38,6 +43,29 @@ def format_backup_command(data: Path, stem: str = "keystead") -> str:
         if has_local_modules and has_secret_files and not list_recovery_members(state, state.version):
             words.append(_ROOT_SECRETS_OPTION)
     return format_command(*words, data=data)
+
+
+def format_setup_command(data: Path) -> str:
+    """Return the command that sets up automatic backups, to the target of the continuous backup if there is one."""
+    words = ["backup", "setup", "--to", "TARGET", "--recovery-key", "recovery.key"]
+    with suppress(OSError):
+        settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
+        if settings is not None and settings.s3 is None:
+            words[3] = settings.target
+    return format_command(*words, data=data)
+
+
+def describe_missing_root_secrets(state: DomainState, backup_version: int) -> str:
+    """Return what a restore needs besides an encrypted backup without root secrets, and whether that exists."""
+    needs = describe_needed_secrets(state, backup_version)
+    if has_secret_outside_hosts(state, backup_version):
+        return f"the backup has no root secrets, so a restore also needs {needs}"
+    step = "Add a recovery member (docs/how-to/disaster-recovery.md)"
+    if list_modules(state, RootSecretStorageKind.FILE, backup_version):
+        step += ", or, except on Kubernetes, set up backups with --with-root-slots"
+    return (
+        f"the backup has no root secrets and the domain has no recovery member, so no key opens without {needs}. {step}"
+    )
 
 
 def describe_needed_secrets(state: DomainState, backup_version: int) -> str:

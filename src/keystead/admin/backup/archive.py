@@ -10,8 +10,10 @@ from typing import IO, Final
 
 import msgspec
 
-from keystead.errors import ForbiddenError, NotFoundError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.service_names import ROOT_SECRET_FILE_PATTERN
+from keystead.primitives import age
 
 MANIFEST_FILE: Final = "manifest.json"
 BACKUP_FORMAT_VERSION: Final = 1
@@ -80,14 +82,39 @@ def write_archive(target: Path, manifest: Manifest, source: Path) -> None:
     """Write the files in the manifest to a new archive, durably; only this user can read it."""
     descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _FILE_MODE)
     with os.fdopen(descriptor, "wb") as file:
-        with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
-            encoded = msgspec.json.encode(manifest)
-            archive.addfile(_build_tar_header(MANIFEST_FILE, len(encoded)), io.BytesIO(encoded))
-            for entry in manifest.files:
-                with (source / entry.path).open("rb") as content:
-                    archive.addfile(_build_tar_header(entry.path, entry.size), content)
+        file.writelines(generate_archive(manifest, source))
         file.flush()
         os.fsync(descriptor)
+
+
+def generate_archive(manifest: Manifest, source: Path) -> Iterator[bytes]:
+    """Yield an archive of the files in the manifest, piece by piece."""
+    encoded = msgspec.json.encode(manifest)
+    yield _build_tar_header(MANIFEST_FILE, len(encoded)) + encoded + bytes(-len(encoded) % tarfile.BLOCKSIZE)
+    for entry in manifest.files:
+        yield _build_tar_header(entry.path, entry.size)
+        with (source / entry.path).open("rb") as content:
+            while chunk := content.read(_COPY_CHUNK_BYTES):
+                yield chunk
+        yield bytes(-entry.size % tarfile.BLOCKSIZE)
+    yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def unpack_stream(file: IO[bytes], directory: Path, database: Path | None) -> Manifest:
+    """Unpack an archive that can be read only once, and read it to its end; raises FormatError, OSError.
+
+    If ``database`` is given, the database is stored there, and the directory gets a link to it.
+    """
+    try:
+        with tarfile.open(fileobj=file, mode="r|") as tar:
+            manifest = _extract_and_verify(tar, directory, database)
+    except (tarfile.TarError, msgspec.DecodeError, ValueError, EOFError) as error:
+        raise FormatError(str(error)) from None
+    while file.read(_COPY_CHUNK_BYTES):
+        pass
+    if database is not None:
+        (directory / SQLITE_FILE).symlink_to(database)
+    return manifest
 
 
 def unpack_archive(archive: Path, directory: Path) -> Manifest:
@@ -100,15 +127,22 @@ def unpack_archive(archive: Path, directory: Path) -> Manifest:
     except OSError as error:
         raise NotFoundError(f"cannot read {archive}: {error.strerror}", "check the path of the backup") from None
     try:
-        with _BoundedReader(content) as file, tarfile.open(fileobj=file, mode="r:") as tar:
-            return _extract_and_verify(tar, directory)
+        with _BoundedReader(content) as file:
+            if file.read(len(age.VERSION_LINE)) == age.VERSION_LINE:
+                raise ForbiddenError(
+                    f"{archive} is encrypted",
+                    "use keystead backup drill or keystead restore with --from and --recovery-key",
+                )
+            file.seek(0)
+            with tarfile.open(fileobj=file, mode="r:") as tar:
+                return _extract_and_verify(tar, directory)
     except (tarfile.TarError, msgspec.DecodeError, ValueError, EOFError) as error:
         raise ForbiddenError(
             f"{archive} is damaged, or not a backup: {error}", "use another copy, or an older backup"
         ) from None
 
 
-def _extract_and_verify(tar: tarfile.TarFile, directory: Path) -> Manifest:
+def _extract_and_verify(tar: tarfile.TarFile, directory: Path, database: Path | None = None) -> Manifest:
     members = iter(tar)
     manifest = _read_manifest(tar, members)
     for entry in manifest.files:
@@ -121,7 +155,8 @@ def _extract_and_verify(tar: tarfile.TarFile, directory: Path) -> Manifest:
         if path.is_absolute() or ".." in path.parts:
             raise ValueError("the archive contains a path that points outside the target directory")
         content = tar.extractfile(member)
-        if content is None or _copy_and_hash(content, directory / path) != entry.sha256:
+        target = database if database is not None and entry.path == SQLITE_FILE.name else directory / path
+        if content is None or _copy_and_hash(content, target) != entry.sha256:
             raise ValueError(f"{entry.path} does not match its checksum in the manifest")
     if next(members, None) is not None:
         raise ValueError("the archive contains files that its manifest does not list")
@@ -152,7 +187,7 @@ def _copy_and_hash(content: IO[bytes], target: Path) -> str:
     return digest.hexdigest()
 
 
-def _build_tar_header(path: str, size: int) -> tarfile.TarInfo:
+def _build_tar_header(path: str, size: int) -> bytes:
     member = tarfile.TarInfo(path)
     member.size, member.mode = size, _FILE_MODE
-    return member
+    return member.tobuf(tarfile.PAX_FORMAT)

@@ -16,6 +16,7 @@ from keystead.admin.backup import advice
 from keystead.admin.backup.archive import Manifest, unpack_archive
 from keystead.admin.backup.create import copy_repository, create_backup, find_needed_domain_keys, verify_domain
 from keystead.admin.backup.replay import ReplayOptions, ReplayReport, replay_changes
+from keystead.admin.backup.scratch import create_temporary_directory
 from keystead.core import journal
 from keystead.core.domain.state import DomainState, MemberRole, RootSecretStorageKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
@@ -41,9 +42,10 @@ from keystead.persistence.sqlite import connect_to_read, merge_wal, require_unmo
 from keystead.services.coordinator.continuous_backup import state_files
 
 _PUBLIC_FILE_MODE: Final = 0o644
-_BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ.backup"
+_BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
 """``strftime`` format for the name of a backup that is written to a directory."""
-_BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z.backup"
+_BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z"
+_SUFFIX: Final = ".backup"
 _MAX_LISTED_LOST_KEYS: Final = 100
 """Further lost keys are only counted."""
 _KEYS_MISSING_FROM_BACKUP_SQL: Final = """
@@ -116,10 +118,10 @@ def preview_restore(
     """
     work_directory = next(parent for parent in data.absolute().parents if parent.is_dir())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
-        return _replay_changes_and_find_losses(copy, summary, against, source)
+        return replay_changes_and_find_losses(copy, summary, against, source)
 
 
-def _replay_changes_and_find_losses(
+def replay_changes_and_find_losses(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
@@ -140,22 +142,30 @@ def restore_to_directory(
 
     ``against`` and ``source`` are as for ``preview_restore``.
     """
+    with create_data_directory(data) as restored:
+        summary = _unpack_into(archive, restored)
+        if source is not None:
+            return replay_changes_and_find_losses(restored, summary, against, source)
+        if against is not None:
+            find_data_lost_by_restore(summary.manifest, against)
+        return summary
+
+
+@contextmanager
+def create_data_directory(data: Path) -> Iterator[Path]:
+    """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError."""
     try:
         if data.exists() and (not data.is_dir() or any(data.iterdir())):
             raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
         data.parent.mkdir(parents=True, exist_ok=True)
-        trusted_parent = resolve_private_directory(data.parent)
-        with _unpack_and_verify(archive, trusted_parent) as (restored, unpacked):
-            summary = unpacked
-            if source is not None:
-                summary = _replay_changes_and_find_losses(restored, unpacked, against, source)
-            elif against is not None:
-                find_data_lost_by_restore(summary.manifest, against)
+        with create_temporary_directory(data.parent) as work:
+            restored = work / "data"
+            restored.mkdir(mode=0o700)
+            yield restored
             _start_journal_epoch(restored / SQLITE_FILE)
             for path in (restored / DOMAIN_DIRECTORY).iterdir():
                 path.chmod(_PUBLIC_FILE_MODE)
-            restored.rename(trusted_parent / data.name)
-            return summary
+            restored.rename(work.parent / data.name)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
 
@@ -191,13 +201,24 @@ def _unpack_and_verify(archive: Path, work_directory: Path) -> Iterator[tuple[Pa
         try:
             restored = Path(stack.enter_context(TemporaryDirectory(prefix=".keystead-", dir=trusted_parent))) / "data"
             restored.mkdir(mode=0o700)
-            manifest = unpack_archive(archive, restored)
         except OSError as error:
-            raise OperatorError(
-                f"cannot unpack {archive} in {work_directory}: {error.strerror}",
-                "use a writable directory with at least as much free space as the size of the backup",
-            ) from None
-        yield restored, _verify_unpacked_backup(manifest, restored)
+            raise _build_unpack_error(archive, work_directory, error) from None
+        yield restored, _unpack_into(archive, restored)
+
+
+def _unpack_into(archive: Path, directory: Path) -> BackupSummary:
+    try:
+        manifest = unpack_archive(archive, directory)
+    except OSError as error:
+        raise _build_unpack_error(archive, directory.parents[1], error) from None
+    return verify_unpacked_backup(manifest, directory)
+
+
+def _build_unpack_error(archive: Path, work_directory: Path, error: OSError) -> OperatorError:
+    return OperatorError(
+        f"cannot unpack {archive} in {work_directory}: {error.strerror}",
+        "use a writable directory with at least as much free space as the size of the backup",
+    )
 
 
 def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
@@ -222,7 +243,7 @@ def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
     ]
 
 
-def _verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary:
+def verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary:
     """Check an unpacked backup against its manifest; raises OperatorError.
 
     Verifies the signed history of the cryptographic domain, and that the manifest lists every domain key under which
@@ -270,13 +291,13 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
             f"--keep needs a backup directory, but {to} is not a directory",
             "specify a directory with --to, or omit --keep",
         )
-    target = _choose_backup_file(to) if to.is_dir() else to
+    target = choose_backup_file(to, _SUFFIX) if to.is_dir() else to
     manifest, state = create_backup(data.resolve(), target.absolute(), root_slots=root_slots)
     _show_manifest(manifest, as_json=as_json)
     print_message(f"written, not encrypted, checksums verified: {target}")
     if objection := resolve_safely(target.absolute().parent).risk:
         print_message(f"its directory {objection}, so others can delete or replace it: copy it to a private directory")
-    _warn_about_retired_domain_keys(manifest, state)
+    warn_about_retired_domain_keys(manifest, state)
     missing_services = [
         service
         for service in _REQUIRED_SERVICES
@@ -300,30 +321,35 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
         next_step = advice.suggest_safer_backup(state, state.version, advice.format_backup_command(data))
         if next_step is not None:
             print_message(f"without that, losing the modules loses every key. {next_step}")
-    for old in sorted(to.glob(_BACKUP_NAME_GLOB))[:-keep] if keep is not None else ():
-        old.unlink()
-        print_message(f"deleted: {old}")
+    delete_old_backups(to, _SUFFIX, keep)
     return ExitStatus.DONE
 
 
-def _choose_backup_file(directory: Path) -> Path:
+def delete_old_backups(directory: Path, suffix: str, keep: int | None) -> None:
+    """Delete all but the ``keep`` newest backups with this suffix."""
+    for old in sorted(directory.glob(_BACKUP_NAME_GLOB + suffix))[:-keep] if keep is not None else ():
+        old.unlink()
+        print_message(f"deleted: {old}")
+
+
+def choose_backup_file(directory: Path, suffix: str) -> Path:
     """Return a file that is named after the current time, but sorts after all backups in the directory.
 
     After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
     """
     moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
-    for earlier in directory.glob(_BACKUP_NAME_GLOB):
+    for earlier in directory.glob(_BACKUP_NAME_GLOB + suffix):
         with suppress(ValueError, OverflowError):
-            named = datetime.strptime(earlier.name, _BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
+            named = datetime.strptime(earlier.stem, _BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
             moment = max(moment, named + timedelta(seconds=1))
-    return directory / moment.strftime(_BACKUP_NAME_FORMAT)
+    return directory / (moment.strftime(_BACKUP_NAME_FORMAT) + suffix)
 
 
 def verify_backup(archive: Path, *, as_json: bool) -> int:
     """Verify a backup."""
     summary = inspect_backup(archive)
     _show_manifest(summary.manifest, as_json=as_json)
-    _warn_about_retired_domain_keys(summary.manifest, summary.state)
+    warn_about_retired_domain_keys(summary.manifest, summary.state)
     print_message("checksums, domain documents and database verified; no key was opened. The file is not encrypted")
     _describe_root_secrets(summary.manifest, summary.state)
     return ExitStatus.DONE
@@ -336,8 +362,8 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
     print_message(f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}")
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
-    _warn_about_retired_domain_keys(summary.manifest, summary.state)
-    _warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    warn_about_retired_domain_keys(summary.manifest, summary.state)
+    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
     if not dry_run:
         restore_to_directory(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE_DIRECTORY
@@ -366,8 +392,8 @@ def restore_with_continuous_backup(
         _print_replay_report(summary.changes)
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
-    _warn_about_retired_domain_keys(summary.manifest, summary.state)
-    _warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    warn_about_retired_domain_keys(summary.manifest, summary.state)
+    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
     if not dry_run:
         print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
         print_message(_CONTINUOUS_BACKUP_OFF_WARNING)
@@ -384,7 +410,7 @@ def _print_replay_report(changes: ReplayReport) -> None:
         print_lines(f"the restore ends before the target does: {changes.stopped_by}")
 
 
-def _warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
+def warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
     """If the backup has keys under a retired (no longer usable) domain key, print how to make them usable again."""
     for problem, next_step in report_unreadable_keys([bytes.fromhex(key) for key in manifest.domain_keys], state):
         print_message(f"{problem}; to use them, once keystead runs: {next_step}")
@@ -392,13 +418,13 @@ def _warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> N
 
 def _describe_root_secrets(manifest: Manifest, state: DomainState) -> None:
     """Say that a backup opens every key, or else what a restore needs besides it."""
-    _warn_about_root_secrets(state, _PLAINTEXT_ROOT_SLOTS_WARNING if manifest.has_root_secrets else "")
+    warn_about_root_secrets(state, _PLAINTEXT_ROOT_SLOTS_WARNING if manifest.has_root_secrets else "")
     if not manifest.has_root_secrets:
         needs = advice.describe_needed_secrets(state, manifest.version)
         print_message(f"the backup has no root secrets, so it cannot be restored alone: it needs {needs}")
 
 
-def _warn_about_root_secrets(state: DomainState, file_slot_warning: str) -> None:
+def warn_about_root_secrets(state: DomainState, file_slot_warning: str) -> None:
     """Explain what each module needs to decrypt its state after a restore, and which modules cannot be restored."""
     active = [member for member in state.members if member.role is MemberRole.ACTIVE]
     memory_only = [member.name for member in active if member.slot is RootSecretStorageKind.MEMORY]

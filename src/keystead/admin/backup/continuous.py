@@ -14,11 +14,13 @@ from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.continuous_files import (
     read_failure_reason,
     read_foreign_origin,
+    read_policy,
     read_state_file,
+    write_policy,
     write_state_file,
 )
 from keystead.admin.backup.replay import ReplayOptions
-from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store
+from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store, open_target
 from keystead.core import journal
 from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
@@ -56,6 +58,14 @@ class ContinuousBackupSetup(msgspec.Struct, frozen=True):
     """None if continuous backup is off."""
     stream: str | None
     """This host's directory in the target."""
+
+
+class TargetSwitch(msgspec.Struct, frozen=True):
+    """The result of giving the coordinator a target."""
+
+    setup: ContinuousBackupSetup
+    is_new_stream: bool
+    is_shipping: bool
 
 
 def parse_replay_options(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
@@ -99,7 +109,28 @@ def _is_valid_endpoint_url(text: str) -> bool:
 
 
 def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
-    """Make the coordinator upload every change to ``target``, and wait for the first upload.
+    """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
+    switch = start_shipping(data, target, read_s3_settings(s3_settings))
+    _print_backup_destination(switch.setup, as_json=as_json)
+    if not switch.is_shipping:
+        return report_idle_coordinator(data)
+    if switch.is_new_stream:
+        print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
+    return ExitStatus.DONE
+
+
+def report_idle_coordinator(data: Path) -> int:
+    """Say that the coordinator has not used a new target, and return the exit status."""
+    print_message(
+        f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
+        read_failure_reason(data)
+        or "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
+    )
+    return ExitStatus.WAITING
+
+
+def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_key: bool = False) -> TargetSwitch:
+    """Give the coordinator a target, and wait for its first upload.
 
     If the coordinator cannot use the new target, it goes back to the previous one. Raises OperatorError.
     """
@@ -116,11 +147,11 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     # target can be applied to them too.
     former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     # A copy of the data directory gets a new key, and so a directory of its own even in the target of the original.
-    continued = former if read_foreign_origin(data) is None else None
+    continued = former if read_foreign_origin(data) is None and not replaces_key else None
     settings = BackupSettings(
         stream_key=_generate_backup_encryption_key() if continued is None else continued.stream_key,
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
-        s3=read_s3_settings(s3_settings),
+        s3=s3,
         written=HostClock().now(),
         register_copies=str(continuous_units.ENCRYPTED_STORE_COPY_DIRECTORY) if has_copies else None,
         origin=identify_origin(data),
@@ -134,18 +165,14 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
-    _print_backup_destination(ContinuousBackupSetup(settings.target, stream_id), as_json=as_json)
-    if not is_shipping:
-        print_message(
-            f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
-            read_failure_reason(data)
-            or "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
-        )
-        return ExitStatus.WAITING
-    if continued is None:
-        full_backup = format_backup_command(data)
-        print_message(f"changes can only be restored onto a new full backup; next: {full_backup}")
-    return ExitStatus.DONE
+    return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
+
+
+def require_usable_target(data: Path, target: str, s3_settings: Path | None, *, has_units: bool) -> None:
+    """Raise OperatorError for a target that is wrong in itself. Nothing is contacted or changed."""
+    if "://" not in target:
+        _resolve_directory(Path(target), data, has_units=has_units)
+    open_target(target, read_s3_settings(s3_settings), "")
 
 
 def _switch_target(data: Path, settings: BackupSettings, former: BackupSettings | None, *, has_units: bool) -> bool:
@@ -183,6 +210,9 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
         open_directories.remove_files(
             directory_fd, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE}
         )
+    if read_policy(data) is not None:
+        write_policy(data, None)
+        print_message("automatic full backups are off too")
     if has_units:
         continuous_units.uninstall_units()
     _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)

@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from keystead.core.backup_catalog import BackupPolicy
 from keystead.core.backup_segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
@@ -15,10 +16,12 @@ from keystead.errors import FormatError
 from keystead.host import open_directories, service_names
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import read_regular_file, write_new_file
+from keystead.host.service_user import act_as_owner
+from keystead.host.system import HostDisk
 from keystead.persistence import sqlite
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.primitives.digest import sha256
-from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup import full_files, state_files
 from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.services.coordinator.continuous_backup.origin import Origin, identify_origin
 from keystead.services.coordinator.continuous_backup.state_files import (
@@ -124,16 +127,50 @@ def build_full_backup_record(
 
     Raises RepositoryUnavailable or FormatError.
     """
-    with sqlite.open_read_only(copy / SQLITE_FILE) as connection:
-        newest = connection.execute(_SELECT_NEWEST_JOURNAL_ENTRY_SQL).fetchone()
     return FullBackupRecord(
         stream_id=derive_stream_id(start.stream_key),
         taken=taken,
-        checkpoint=EMPTY_JOURNAL_CHECKPOINT if newest is None else Checkpoint(*newest),
+        checkpoint=read_journal_checkpoint(copy),
         domain_parts=state_files.list_ids_in_domain_state(state),
         register_keys=state_files.get_key_ids_of_encrypted_files(dict(_read_encrypted_store_files(copy))),
         segment_number=start.segment.number,
     )
+
+
+def read_journal_checkpoint(copy: Path) -> Checkpoint:
+    """Return the last journal entry in a copy of a data directory; raises RepositoryUnavailable."""
+    with sqlite.open_read_only(copy / SQLITE_FILE) as connection:
+        newest = connection.execute(_SELECT_NEWEST_JOURNAL_ENTRY_SQL).fetchone()
+    return EMPTY_JOURNAL_CHECKPOINT if newest is None else Checkpoint(*newest)
+
+
+def read_policy(data: Path) -> BackupPolicy | None:
+    """Return the policy of the automatic backups; None if they are off. Raises OSError."""
+    return read_state_file(data, f"{full_files.DIRECTORY}/{full_files.POLICY_FILE}", BackupPolicy)
+
+
+def write_policy(data: Path, policy: BackupPolicy | None) -> None:
+    """Replace the policy of the automatic backups, or switch them off; raises OSError."""
+    coordinator = data / service_names.COORDINATOR_SERVICE
+    with act_as_owner(coordinator):
+        disk = HostDisk(coordinator / full_files.DIRECTORY)
+        if policy is not None:
+            disk.write(full_files.POLICY_FILE, msgspec.json.encode(policy))
+        elif disk.read(full_files.POLICY_FILE) is not None:
+            disk.remove(full_files.POLICY_FILE)
+
+
+def read_catalog(data: Path) -> full_files.Catalog | None:
+    """Return the backups that this data directory has stored in its current target; raises OSError."""
+    catalog = read_state_file(data, f"{full_files.DIRECTORY}/{full_files.CATALOG_FILE}", full_files.Catalog)
+    settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    if (
+        catalog is None
+        or settings is None
+        or not catalog.belongs_to(settings.origin or catalog.origin, settings.target)
+    ):
+        return None
+    return catalog
 
 
 def _read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:

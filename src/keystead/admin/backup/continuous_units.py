@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.provision import systemd_units
-from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH
+from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.config import production
 from keystead.persistence.sealed_file import format_sealed_file_name
@@ -21,6 +21,25 @@ _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/v
 _GENERATED_FILE_COMMENT: Final = "# Written by keystead backup continuous.\n"
 _NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
 _SUPPLEMENTARY_GROUPS_LINE: Final = "SupplementaryGroups=keystead-coordinator\n"
+_WRITER_PATH_UNIT: Final = "keystead-backup.path"
+_WRITER_PATH_UNIT_TEXT: Final = f"""\
+# Written by keystead backup setup.
+[Unit]
+Description=Keystead requests for full backups
+PartOf=keystead.target
+# By default a path unit starts before basic.target, which cannot wait for the volume with the data.
+DefaultDependencies=no
+After=sysinit.target
+Conflicts=shutdown.target
+Before=shutdown.target
+RequiresMountsFor={production.STATE_DIRECTORY}
+
+[Path]
+PathExistsGlob={production.STATE_DIRECTORY}/{REQUEST_PATTERN}
+
+[Install]
+WantedBy=keystead-coordinator.service
+"""
 _FILE_COPYING_SERVICE_TEMPLATE: Final = """\
 # The coordinator cannot read this service's directory, which also contains the key to the copied file.
 [Unit]
@@ -68,7 +87,7 @@ def check_whether_systemd_runs_services(data: Path) -> bool:
     if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
             "continuous backup requires 'keystead up' or a running systemd host; containers are not supported",
-            f"take full backups often; see {CONTINUOUS_BACKUP_DOCS_PATH}",
+            "schedule encrypted full backups instead; see docs/how-to/containers.md or docs/how-to/kubernetes.md",
         )
     return True
 
@@ -117,9 +136,17 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     _restart_coordinator()
 
 
+def enable_backup_writer() -> None:
+    """Have systemd start the backup writer whenever the coordinator asks for it; raises OperatorError."""
+    systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / _WRITER_PATH_UNIT, _WRITER_PATH_UNIT_TEXT)
+    systemd_units.reload_systemd()
+    systemd_units.run_command("systemctl", "enable", "--now", _WRITER_PATH_UNIT)
+
+
 def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
     _remove_units_that_copy_stores()
+    _remove_unit(_WRITER_PATH_UNIT)
     if _DROP_IN_FILE.exists():
         _DROP_IN_FILE.unlink()
         _restart_coordinator()
@@ -127,9 +154,13 @@ def uninstall_units() -> None:
 
 def _remove_units_that_copy_stores() -> None:
     for unit in map(_format_name_of_copying_unit, OWNERS_OF_ENCRYPTED_FILES.values()):
-        if (systemd_units.UNIT_DIRECTORY / unit).exists():
-            systemd_units.run_command("systemctl", "disable", "--now", unit)
-            (systemd_units.UNIT_DIRECTORY / unit).unlink()
+        _remove_unit(unit)
+
+
+def _remove_unit(unit: str) -> None:
+    if (systemd_units.UNIT_DIRECTORY / unit).exists():
+        systemd_units.run_command("systemctl", "disable", "--now", unit)
+        (systemd_units.UNIT_DIRECTORY / unit).unlink()
 
 
 def _restart_coordinator() -> None:

@@ -21,6 +21,8 @@ from keystead.admin.backup.archive import (
     unpack_archive,
     write_archive,
 )
+from keystead.admin.backup.recovery_keys import WRITER_DIRECTORY
+from keystead.core.backup_catalog import Proof
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState
@@ -36,6 +38,7 @@ from keystead.host.data_directory import (
     RUN_DIRECTORY,
     SQLITE_FILE,
     DataDirectory,
+    Installation,
     locate_repository,
 )
 from keystead.host.open_directories import move_file_into_directory, open_directory
@@ -49,10 +52,11 @@ from keystead.host.safe_paths import (
 from keystead.identifiers import DomainId
 from keystead.persistence import backups, domain_directory, journal_copy, rewrapping, sqlite
 from keystead.persistence.database import Statement, Transaction
+from keystead.persistence.database_copy import SQLITE_WRITE_ERRORS, copy_database
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup import full_files, state_files
 
 _MAX_COPY_ATTEMPTS: Final = 5
 _EXCLUDED_FILE_NAMES: Final = frozenset(
@@ -65,6 +69,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         str(OBJECT_STORE_DIRECTORY),
         production.KEY_REPOSITORY_DIRECTORY.name,
         "lock",
+        WRITER_DIRECTORY.name,
     }
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
 )
@@ -72,9 +77,6 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
-_SQLITE_WRITE_ERRORS: Final = frozenset(
-    {"SQLITE_FULL", "SQLITE_IOERR_WRITE", "SQLITE_IOERR_TRUNCATE", "SQLITE_IOERR_FSYNC"}
-)
 
 
 def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, DomainState]:
@@ -82,9 +84,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
 
     The target may be in another user's directory. That user can then delete or replace the backup, but not read it.
     """
-    installation = DataDirectory(data).read_installation() if data.is_dir() else None
-    if installation is None:
-        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+    installation = require_installation(data)
     if root_slots:
         _require_local_modules(data)
     work_parent = _choose_staging_location(target.parent)
@@ -109,13 +109,28 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
             f"cannot write {target}: {error.strerror}",
             f"free some space in {work_parent} for the backup's temporary files, or choose another file with --to",
         ) from None
-    if installation.repository is None:
-        _record_backup_in_sqlite(data / SQLITE_FILE, manifest)
-    else:
-        asyncio.run(_record_backup_in_postgresql(locate_repository(data), manifest))
+    record_backup(data, manifest)
     if record is not None:
         _save_last_full_backup_record(data, record)
     return manifest, state
+
+
+def require_installation(data: Path) -> Installation:
+    """Return the settings of a data directory; raises NotFoundError if it has none."""
+    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    if installation is None:
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+    return installation
+
+
+def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None) -> None:
+    """Record a backup in the database, with its proof if it is encrypted; raises OperatorError."""
+    content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof)
+    repository = locate_repository(data)
+    if is_postgresql_url(repository):
+        asyncio.run(_record_backup_in_postgresql(repository, manifest, content))
+    else:
+        _record_backup_in_sqlite(Path(repository), manifest, content)
 
 
 def _choose_staging_location(directory: Path) -> Path:
@@ -151,24 +166,29 @@ def _write_backup(
     """
     # Read this first, so that the copy contains everything that was shipped before this point.
     start = continuous_files.read_replay_starting_point(data)
-    started_at = _copy_snapshot(data, domain, copy, root_slots=root_slots)
+    started_at = copy_snapshot(data, domain, copy, copy / SQLITE_FILE, root_slots=root_slots)
     continuous_files.store_replay_starting_point(copy, start)
     state = verify_domain(copy, domain)
-    manifest = Manifest(
-        format=BACKUP_FORMAT_VERSION,
-        id=SystemRandomness().generate_bytes(16).hex(),
-        taken=started_at,
-        domain=domain,
-        version=state.version,
-        domain_keys=find_needed_domain_keys(copy, state),
-        root_slots=root_slots,
-        files=[build_manifest_entry(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
-    )
+    manifest = build_manifest(copy, state, started_at, root_slots=root_slots)
     write_archive(backup, manifest, copy)
     return (
         manifest,
         state,
         None if start is None else continuous_files.build_full_backup_record(copy, start, started_at, state),
+    )
+
+
+def build_manifest(copy: Path, state: DomainState, taken: int, *, root_slots: bool) -> Manifest:
+    """Check the database in a copy of a data directory, and list the copy's files; raises OperatorError."""
+    return Manifest(
+        format=BACKUP_FORMAT_VERSION,
+        id=SystemRandomness().generate_bytes(16).hex(),
+        taken=taken,
+        domain=state.domain.hex(),
+        version=state.version,
+        domain_keys=find_needed_domain_keys(copy, state),
+        root_slots=root_slots,
+        files=[build_manifest_entry(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
     )
 
 
@@ -237,21 +257,21 @@ def _read_pending_domain_keys(directory: Path) -> set[bytes]:
     return set() if body is None else {entry.id for entry in body.state.domain_keys}
 
 
-def _record_backup_in_sqlite(repository: Path, manifest: Manifest) -> None:
+def _record_backup_in_sqlite(repository: Path, manifest: Manifest, content: backups.BackupContent) -> None:
     """Record the backup and the domain keys that it needs, so that the coordinator does not destroy them too early."""
     try:
         with closing(sqlite.connect_to_write(repository)) as connection:
             revision = connection.execute(SELECT_INSTALLED_REVISIONS).fetchall()[-1][0]
-            for statement in _build_record_statements(manifest, revision):
+            for statement in _build_record_statements(manifest, content, revision):
                 connection.execute(*statement)
     except (sqlite3.Error, RepositoryUnavailable) as error:
         raise _build_backup_not_recorded_error(error) from None
 
 
-async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> None:
+async def _record_backup_in_postgresql(repository: str, manifest: Manifest, content: backups.BackupContent) -> None:
     async def record(transaction: Transaction) -> None:
         revision = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
-        for statement in _build_record_statements(manifest, revision):
+        for statement in _build_record_statements(manifest, content, revision):
             await transaction.execute(*statement)
 
     try:
@@ -261,9 +281,8 @@ async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> N
         raise _build_backup_not_recorded_error(error) from None
 
 
-def _build_record_statements(manifest: Manifest, revision: str) -> list[Statement]:
+def _build_record_statements(manifest: Manifest, content: backups.BackupContent, revision: str) -> list[Statement]:
     domain_keys = bytes.fromhex("".join(manifest.domain_keys))
-    content = backups.BackupContent(manifest.version, manifest.has_root_secrets)
     return backups.build_backup_statements(revision, bytes.fromhex(manifest.id), manifest.taken, domain_keys, content)
 
 
@@ -284,8 +303,8 @@ def _build_backup_not_recorded_error(error: Exception) -> OperatorError:
     )
 
 
-def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
-    """Copy a consistent snapshot of the data to a new directory; return the time when the copy began.
+def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_slots: bool) -> int:
+    """Copy a consistent snapshot of the data to a directory and a database file; return when the copy began.
 
     If the domain changes during the copy, the copy starts over. Without that retry, the snapshot could combine new key
     records with an old version of the domain, in which their domain key is not usable.
@@ -293,18 +312,26 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
     _wait_for_domain_documents(data, domain)
     for _ in range(_MAX_COPY_ATTEMPTS):
         started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
-        copy.mkdir(mode=0o700)
-        copy_repository(data, copy / SQLITE_FILE)
-        _trim_journal(copy / SQLITE_FILE)
-        _copy_files(data, copy, root_slots=root_slots)
-        _remove_database_url_from_backup(DataDirectory(copy))
+        copy.mkdir(mode=0o700, exist_ok=True)
+        copy_repository(data, database)
+        complete_copy(data, copy, database, root_slots=root_slots)
         if _read_files(copy / DOMAIN_DIRECTORY) == documents:
             return started_at
+        database.unlink()
         shutil.rmtree(copy)
     raise OperatorError(
         "the domain changed during every attempt to copy the data",
         "take the backup again when keystead domain status shows no change in progress",
     )
+
+
+def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -> None:
+    """Add the host's files to a copy of its database. If that file is elsewhere, the directory gets a link to it."""
+    if database != copy / SQLITE_FILE:
+        (copy / SQLITE_FILE).symlink_to(database)
+    _trim_journal(database)
+    _copy_files(data, copy, root_slots=root_slots)
+    _remove_database_url_from_backup(DataDirectory(copy))
 
 
 def _wait_for_domain_documents(data: Path, domain: str) -> None:
@@ -341,14 +368,8 @@ def copy_repository(data: Path, target: Path) -> None:
     Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
     """
     repository = locate_repository(data)
-    if not is_postgresql_url(repository):
-        _copy_sqlite_database(Path(repository), target)
-        return
-    from keystead.persistence.copying import copy_to_sqlite  # noqa: PLC0415 - takes 70 ms to load
-
-    write_new_file(target, b"")  # created first, because SQLite would make it readable for others
     try:
-        asyncio.run(copy_to_sqlite(repository, target))
+        copy_database(repository, target)
     except RepositoryUnavailable as error:
         raise _build_copy_error(format_display_name(repository), error) from None
 
@@ -357,7 +378,7 @@ def _trim_journal(repository: Path) -> None:
     try:
         continuous_files.trim_journal(repository)
     except sqlite3.Error as error:
-        if error.sqlite_errorname in _SQLITE_WRITE_ERRORS:
+        if error.sqlite_errorname in SQLITE_WRITE_ERRORS:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
         raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
 
@@ -370,22 +391,6 @@ def _remove_database_url_from_backup(directory: DataDirectory) -> None:
     installation = directory.read_installation()
     if installation is not None and installation.repository is not None:
         directory.replace_installation_record(replace(installation, repository=None))
-
-
-def _copy_sqlite_database(source: Path, target: Path) -> None:
-    """Copy the database; raises OperatorError if it cannot be read, OSError if the copy cannot be written."""
-    write_new_file(target, b"")  # created first, because SQLite would make it readable for others
-    try:
-        with closing(sqlite.connect_to_read(source)) as reading, closing(sqlite3.connect(target)) as writing:
-            reading.backup(writing)
-            # In this mode the copy is a single file, without a write-ahead log beside it.
-            writing.execute("PRAGMA journal_mode = DELETE")
-    except sqlite3.Error as error:
-        if error.sqlite_errorname in _SQLITE_WRITE_ERRORS:  # only the copy is written
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
-        raise _build_copy_error(source, error) from None
-    except RepositoryUnavailable as error:
-        raise _build_copy_error(source, error) from None
 
 
 def _build_copy_error(source: Path | str, error: Exception) -> OperatorError:
@@ -451,4 +456,6 @@ def _is_included_file(path: Path) -> bool:
     is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
     # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
     # would be reported as lost changes.
-    return path.is_file() and not is_left_out and parent_name != journal_copy.JOURNAL_DIRECTORY
+    return (
+        path.is_file() and not is_left_out and parent_name not in {journal_copy.JOURNAL_DIRECTORY, full_files.DIRECTORY}
+    )

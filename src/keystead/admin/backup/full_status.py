@@ -3,6 +3,7 @@
 import msgspec
 
 from keystead.admin.backup import advice
+from keystead.core.backup_catalog import Proof
 from keystead.core.domain.state import DomainState
 from keystead.output.formatting import format_elapsed
 from keystead.persistence.backups import read_last_backup_content
@@ -21,6 +22,9 @@ class BackupReport(msgspec.Struct, frozen=True):
     """None if that was not recorded."""
     also_needs: str | None = None
     """What else a restore needs if the backup lacks root secrets."""
+    encrypted: bool = False
+    proof: Proof | None = None
+    """Whether an encrypted backup was proved, or only checked."""
 
 
 async def check_last_backup(
@@ -34,7 +38,7 @@ async def check_last_backup(
     taken, domain_keys = last
     restorable = None if domain_keys is None else domain_keys <= {entry.id for entry in state.domain_keys}
     needs = None if content.has_root_secrets else advice.describe_needed_secrets(state, content.domain_version)
-    report = BackupReport(taken, restorable, content.has_root_secrets, needs)
+    report = BackupReport(taken, restorable, content.has_root_secrets, needs, content.proof is not None, content.proof)
     if restorable is False:
         problem = "the last backup cannot be restored: a domain key that it needs has been dropped"
         return report, [f"{problem}. Take another: {backup_command}"]
@@ -47,10 +51,12 @@ async def check_last_backup(
 
 
 def describe_backup(backup: BackupReport | None, now: int) -> str:
-    """Return the text about the last backup. It promises no restore, because none was tried."""
+    """Return the text about the last backup. It promises no restore, because this host has not read it back."""
     if backup is None:
         return "none yet (docs/how-to/back-up-and-restore.md)"
     summary = f"{format_elapsed(backup.taken, now)} ago, unencrypted"
+    if backup.encrypted:
+        summary = f"encrypted, {backup.proof} {format_elapsed(backup.taken, now)} ago"
     if backup.restorable is False:
         return f"{summary}, cannot be restored"
     if backup.has_root_secrets is None:

@@ -8,7 +8,7 @@ that time earlier (``spec/continuous-backup.md``, section 4).
 import asyncio
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -18,6 +18,7 @@ import msgspec
 
 from keystead.admin.backup.archive import Manifest
 from keystead.admin.backup.continuous_files import read_state_file
+from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
@@ -55,7 +56,7 @@ from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.state_files import RestoreStartingPoint, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
 
-_MAX_S3_ATTEMPTS: Final = 7
+MAX_S3_ATTEMPTS: Final = 7
 """One failed request ends the restore. The delays between these attempts add up to at most 51 seconds."""
 _SELECT_ENCRYPTED_STORES_SQL: Final = "SELECT name, content FROM registers"
 _UPDATE_ENCRYPTED_STORE_SQL: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
@@ -109,7 +110,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
             f"the backup was taken at {format_time(manifest.taken)}, which is later than --until",
             "use an earlier backup",
         )
-    store = open_segment_store(source.target, source.s3, start.stream_key, _MAX_S3_ATTEMPTS)
+    store = open_segment_store(source.target, source.s3, start.stream_key, MAX_S3_ATTEMPTS)
     try:
         numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
@@ -161,7 +162,10 @@ async def _replay_backup_segments(
         for chain, chain_numbers, is_newest in chains:
             try:
                 previous = start if chain.first_number <= start.number else NULL_SEGMENT_REFERENCE
-                is_reached = await replay.apply_chain(_read_segment_chain(store, chain_numbers, previous), until)
+                counted = show_progress(
+                    chain_numbers, partial("applied {1} of {0} segments".format, len(chain_numbers))
+                )
+                is_reached = await replay.apply_chain(_read_segment_chain(store, counted, previous), until)
                 stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
             except ReplayStoppedError as error:
                 stopped_by = str(error)
@@ -191,7 +195,7 @@ def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterato
         numbers, is_newest = numbers[:first], False
 
 
-def _read_segment_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentReference) -> Iterator[Segment]:
+def _read_segment_chain(store: SegmentStore, numbers: Iterable[int], previous: SegmentReference) -> Iterator[Segment]:
     """Yield consecutive segments of a continuous backup; raises ReplayStoppedError if one is missing."""
     stored: StoredSegment | None = None
     for number in numbers:

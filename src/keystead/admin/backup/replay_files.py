@@ -24,7 +24,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 
 _DOMAIN_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
-_ENCRYPTION_LABEL_BY_STORE: Final = {
+ENCRYPTION_LABEL_BY_STORE: Final = {
     shared_store.IDENTITY_STORE_NAME: DomainSeparationLabel.CREDENTIALS,
     shared_store.KEY_STORE_REGISTRY_NAME: DomainSeparationLabel.KEY_STORES,
 }
@@ -150,7 +150,7 @@ class BackupFileUpdater:
         if not any(map(disk.read, sealed_file.list_key_file_names(name))):
             raise stopped
         try:
-            sealed_file.SealedFile(disk, name, _ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).unseal(sealed)
+            sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).unseal(sealed)
         except (FormatError, SealError):
             raise stopped from None
 

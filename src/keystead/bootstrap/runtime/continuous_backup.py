@@ -1,7 +1,7 @@
 """Builds a coordinator's continuous backup, and opens backup targets for the coordinator and for commands."""
 
 from collections.abc import Awaitable, Callable
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -14,8 +14,12 @@ from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
+from keystead.persistence.database_copy import copy_database
 from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup import full_files
+from keystead.services.coordinator.continuous_backup.full_backups import FullBackups
+from keystead.services.coordinator.continuous_backup.full_store import FullBackupStore
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
 from keystead.services.coordinator.continuous_backup.origin import identify_origin
 from keystead.services.coordinator.continuous_backup.service import ContinuousBackup
@@ -25,7 +29,8 @@ from keystead.services.coordinator.continuous_backup.shipper import (
     run_in_thread,
 )
 from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, S3Settings
-from keystead.services.coordinator.continuous_backup.targets import DirectoryTarget, SegmentStore
+from keystead.services.coordinator.continuous_backup.targets import BackupTarget, DirectoryTarget, SegmentStore
+from keystead.services.coordinator.continuous_backup.writer_client import WriterClient
 
 CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
 _DEFAULT_MAX_S3_ATTEMPTS: Final = 2
@@ -64,7 +69,13 @@ def build_continuous_backup(
         files = HostFiles(directory.parent, Path(configuration.domain_directory), domain, registers, HostDisk)
         return JournalShipper(settings, store, files, context)
 
-    return ContinuousBackup(context.disk, build_shipper, context.clock, context.report)
+    def open_store(settings: BackupSettings) -> FullBackupStore:
+        return FullBackupStore(cache(partial(open_target, settings.target, settings.s3)))
+
+    exchange = directory / full_files.DIRECTORY
+    writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)
+    full_backups = FullBackups(writer, open_store, context)
+    return ContinuousBackup(context.disk, build_shipper, context.clock, context.report, full_backups)
 
 
 def open_segment_store(
@@ -74,14 +85,20 @@ def open_segment_store(
 
     Does not connect yet. Raises OperatorError.
     """
-    stream_id = derive_stream_id(stream_key)
+    return SegmentStore(open_target(target, s3, derive_stream_id(stream_key), max_s3_attempts), stream_key)
+
+
+def open_target(
+    target: str, s3: S3Settings | None, stream_id: str, max_s3_attempts: int = _DEFAULT_MAX_S3_ATTEMPTS
+) -> BackupTarget:
+    """Return one stream's directory in a target, or the target itself if the ID is empty; raises OperatorError."""
     if "://" not in target:
         if s3 is not None:
             raise UsageError(
                 f"--s3-settings does not apply to {target}, which is a directory",
                 "omit --s3-settings, or specify s3://BUCKET/PREFIX",
             )
-        return SegmentStore(DirectoryTarget(Path(target) / stream_id, HostDisk), stream_key)
+        return DirectoryTarget(Path(target) / stream_id, HostDisk)
     try:
         url = urlsplit(target)
     except ValueError:
@@ -102,7 +119,7 @@ def open_segment_store(
             "a backup target in S3 needs boto3", f"run {format_install_command('s3', 'boto3')}"
         ) from None
     try:
-        prefix = f"{url.path.strip('/')}/{stream_id}/".lstrip("/")
-        return SegmentStore(BucketTarget(url.netloc, prefix, s3, max_s3_attempts), stream_key)
+        prefix = "".join(f"{part}/" for part in (url.path.strip("/"), stream_id) if part)
+        return BucketTarget(url.netloc, prefix, s3, max_s3_attempts)
     except PeerUnavailable as error:
         raise UsageError(f"cannot use {target}: {error}", "correct the file given with --s3-settings") from None

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from msgspec.structs import replace
 
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE, STARTUP_FAILED_STATUS_BYTE
 from keystead.core.ports import Network, Randomness
@@ -154,10 +155,11 @@ async def _supervise_until_stopped(
 async def _start_and_watch_services(
     plan: StartupPlan, supervisor: Supervisor, ready: Callable[[], object], timeout_seconds: float | None
 ) -> None:
-    """Start all services, then watch the module list and the object store until cancelled."""
+    """Start all services, then watch the module list, the object store and requests for backups until cancelled."""
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
     ready()
-    await asyncio.gather(_watch_module_list(plan, supervisor, regions), _watch_object_store(plan, supervisor))
+    writers = [watch_backup_requests(location.directory) for location in plan.region_directories]
+    await asyncio.gather(_watch_module_list(plan, supervisor, regions), _watch_object_store(plan, supervisor), *writers)
 
 
 async def _watch_object_store(plan: StartupPlan, supervisor: Supervisor) -> None:

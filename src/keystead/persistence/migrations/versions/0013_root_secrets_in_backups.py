@@ -1,4 +1,4 @@
-"""Records whether each backup contains root secrets, so that every host can tell what a restore needs."""
+"""Records what each backup contains and how it was tested, so that every host can tell what a restore needs."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -10,10 +10,14 @@ depends_on = None
 
 
 def upgrade() -> None:
-    """Add a column that is 1 or 0. It is NULL (unknown) for existing backups."""
+    """Add columns that are NULL for existing backups. ``proof`` is also NULL for every unencrypted backup."""
     op.add_column("backups", sa.Column("has_root_secrets", sa.Integer))
+    op.add_column("backups", sa.Column("proof", sa.Text))
+    op.add_column("backups", sa.Column("permits_drop", sa.Integer))
 
 
 def downgrade() -> None:
-    """Remove the column."""
+    """Remove the columns."""
+    op.drop_column("backups", "permits_drop")
+    op.drop_column("backups", "proof")
     op.drop_column("backups", "has_root_secrets")

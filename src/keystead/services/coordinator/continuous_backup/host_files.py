@@ -14,6 +14,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, shared_store
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.primitives.digest import sha256
 
 OWNERS_OF_ENCRYPTED_FILES: Final[Mapping[str, str]] = {
     shared_store.IDENTITY_STORE_NAME: "authentication",
@@ -60,6 +61,14 @@ class HostFiles:
         """Return the last domain token that the coordinator started to send to the security modules, or None."""
         return self._document_disk.read(domain_directory.PENDING_DOMAIN_TOKEN_FILE)
 
+    def hash_domain_files(self) -> bytes:
+        """Return a value that changes whenever the domain does."""
+        return hash_domain_files(self._document_disk, self.read_domain_state())
+
+    def is_on_same_file_system(self, target: str) -> bool:
+        """Whether a backup target would be lost together with the coordinator's directory. This can block."""
+        return "://" not in target and Path(target).stat().st_dev == (self._data / "coordinator").stat().st_dev
+
     async def read_identity_and_key_store_files(self) -> dict[str, bytes]:
         """Return this host's identity store and key store registry, both still encrypted, by name.
 
@@ -77,3 +86,8 @@ class HostFiles:
         if sealed is None and (name == shared_store.IDENTITY_STORE_NAME or not directory.is_dir()):
             raise FormatError(f"there is no file {directory / format_sealed_file_name(name)}")
         return sealed
+
+
+def hash_domain_files(documents: Disk, state: DomainState) -> bytes:
+    """Return a digest of the domain's version and of the token that is being installed."""
+    return sha256(b"%d " % state.version, documents.read(domain_directory.PENDING_DOMAIN_TOKEN_FILE) or b"")

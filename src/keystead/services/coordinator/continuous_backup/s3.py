@@ -1,8 +1,8 @@
 """A backup target in a bucket of Amazon S3, or of a storage system that speaks its protocol."""
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from typing import Any, Final
+from contextlib import closing, contextmanager, suppress
+from typing import IO, Any, Final
 
 import boto3
 from botocore.config import Config
@@ -10,6 +10,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.errors import PeerUnavailable
 from keystead.services.coordinator.continuous_backup.state_files import S3Settings
+from keystead.services.coordinator.continuous_backup.targets import DOWNLOAD_PIECE_BYTES
 
 _S3_CLIENT_CONFIG: Final = Config(
     connect_timeout=5,
@@ -70,6 +71,37 @@ class BucketTarget:
 
     def create(self, name: str, content: bytes) -> None:
         """Store a new object."""
+        self._put(name, content)
+
+    def upload(self, name: str, file: IO[bytes]) -> None:
+        """Store a new object from a file."""
+        self._put(name, file)
+
+    def list_children(self) -> list[str]:
+        """Return the names of the objects and of the common prefixes."""
+        pages = self._client.get_paginator("list_objects_v2").paginate(
+            Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
+        )
+        keys = []
+        with _convert_errors():
+            for page in pages:
+                keys += [entry["Key"] for entry in page.get("Contents", ())]
+                keys += [entry["Prefix"] for entry in page.get("CommonPrefixes", ())]
+        return [key.removeprefix(self._prefix).rstrip("/") for key in keys]
+
+    def download(self, name: str) -> Iterator[bytes]:
+        """Yield the content of an object, piece by piece."""
+        with _convert_errors():
+            response = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
+            with closing(response["Body"]) as body:
+                yield from body.iter_chunks(DOWNLOAD_PIECE_BYTES)
+
+    def remove(self, name: str) -> None:
+        """Delete an object, if it exists."""
+        with suppress(_NoSuchObjectError), _convert_errors():
+            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
+
+    def _put(self, name: str, content: bytes | IO[bytes]) -> None:
         with _convert_errors():
             try:
                 self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content, IfNoneMatch="*")

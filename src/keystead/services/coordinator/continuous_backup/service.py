@@ -9,10 +9,11 @@ import msgspec
 
 from keystead.core import metrics
 from keystead.core.ports import Clock, Disk
-from keystead.errors import FormatError, KeysteadError
+from keystead.errors import FormatError
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.shipper import JournalShipper
+from keystead.services.coordinator.continuous_backup.full_backups import FullBackups
+from keystead.services.coordinator.continuous_backup.shipper import JournalShipper, describe_failure
 from keystead.services.coordinator.continuous_backup.state_files import BackupFailure, BackupProgress, BackupSettings
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
@@ -21,7 +22,6 @@ POLL_INTERVAL_SECONDS: Final = 0.5
 """How often to reread the settings that ``keystead`` commands write, so that changes apply without a restart."""
 FINAL_UPLOAD_TIMEOUT_SECONDS: Final = 3.0
 """Shorter than the time after which ``keystead up`` kills a service that it is stopping."""
-_MAX_REASON_CHARACTERS: Final = 500
 
 
 class ContinuousBackup:
@@ -33,12 +33,15 @@ class ContinuousBackup:
         build_shipper: Callable[[BackupSettings], Awaitable[JournalShipper]],
         clock: Clock,
         report: EventLogger,
+        full_backups: FullBackups | None = None,
     ) -> None:
         """``disk`` is the coordinator's directory."""
         self._disk = disk
         self._build_shipper = build_shipper
         self._clock = clock
         self._report = report
+        self._full_backups = full_backups
+        self._is_up_to_date = False
         self._settings: bytes | None = None
         self._complete_at_start = 0
         self._is_failing = False
@@ -55,6 +58,8 @@ class ContinuousBackup:
         yield metrics.CONTINUOUS_BACKUP_FAILING_METRIC.sample(self._is_failing)
         yield metrics.FULL_BACKUP_NEEDED_METRIC.sample(shipper is not None and shipper.needs_full_backup)
         yield metrics.HOST_ROLLBACK_DETECTED_METRIC.sample(shipper is not None and shipper.was_rolled_back)
+        if self._full_backups is not None:
+            yield from self._full_backups.collect_samples()
 
     async def run(self) -> None:
         """Run the continuous backup according to its current settings, until cancelled."""
@@ -63,13 +68,20 @@ class ContinuousBackup:
             self._settings = settings
             self._complete_at_start = self._read_last_up_to_date_time()
             self._shipper, self._is_failing = None, False
-            # Upload in a separate task, so that new settings can cancel the upload even if the target hangs.
-            shipping = None if settings is None else asyncio.create_task(self._ship_forever(settings))
+            self._is_up_to_date = False
+            # Upload in separate tasks, so that new settings can cancel an upload even if the target hangs.
+            tasks = [] if settings is None else [asyncio.create_task(self._ship_forever(settings))]
+            if tasks and self._full_backups is not None:
+                tasks.append(asyncio.create_task(self._full_backups.run(self._get_working_shipper)))
             try:
                 await self._wait_for_change(state_files.SETTINGS_FILE, settings)
             finally:
-                if shipping is not None:
-                    shipping.cancel()
+                for task in tasks:
+                    task.cancel()
+
+    def _get_working_shipper(self) -> JournalShipper | None:
+        """Return the shipper once it has compared this host with the target, and found no lost changes."""
+        return self._shipper if self._is_up_to_date else None
 
     async def ship_remaining_changes(self) -> None:
         """Bring the target up to date before the coordinator exits, or log why that failed."""
@@ -81,7 +93,7 @@ class ContinuousBackup:
                 while not await self._upload_next_segment(settings):
                     pass
         except Exception as error:  # noqa: BLE001 - whatever a target provokes, the coordinator must still stop
-            self._report("continuous_backup_incomplete", reason=_describe_failure(error))
+            self._report("continuous_backup_incomplete", reason=describe_failure(error))
 
     async def _ship_forever(self, settings: bytes) -> None:
         while True:
@@ -91,9 +103,10 @@ class ContinuousBackup:
             try:
                 has_backlog = not await self._upload_next_segment(settings) or await self._check_for_gap()
             except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
-                failure = BackupFailure(sha256(settings), _describe_failure(error))
+                failure = BackupFailure(sha256(settings), describe_failure(error))
                 self._report("continuous_backup_failed", reason=failure.reason)
             self._is_failing = failure is not None
+            self._is_up_to_date = failure is None and not has_backlog
             await self._publish_failure(failure)
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
@@ -145,9 +158,3 @@ class ContinuousBackup:
             return self._disk.read(name)
         except OSError:
             return b""
-
-
-def _describe_failure(error: Exception) -> str:
-    """Return the message of an expected error, and otherwise only its type, since the message might quote a secret."""
-    message = str(error) if isinstance(error, KeysteadError | OSError) else ""
-    return message[:_MAX_REASON_CHARACTERS] or type(error).__name__

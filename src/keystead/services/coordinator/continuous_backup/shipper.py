@@ -37,6 +37,7 @@ from keystead.services.coordinator.installation.coordinator import EventLogger
 
 T = TypeVar("T")
 
+_MAX_REASON_CHARACTERS: Final = 500
 HEARTBEAT_INTERVAL_MS: Final = 60_000
 """An idle host writes an empty backup segment this often, so that a restore can tell inactivity from lost segments."""
 TARGET_SEGMENT_BYTES: Final = 8 * 1024 * 1024
@@ -64,8 +65,9 @@ class JournalShipper:
     def __init__(
         self, settings: BackupSettings, store: SegmentStore, files: HostFiles, context: JournalShipperDependencies
     ) -> None:
+        self.settings = settings
         self._store = store
-        self._files = files
+        self.files = files
         self._context = context
         self._report = context.report
         self._journal = SqlJournal(context.database)
@@ -92,6 +94,11 @@ class JournalShipper:
         self._next_number = 1
         self._shipped_files: dict[str, bytes] = {}
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
+
+    @property
+    def starting_point(self) -> state_files.RestoreStartingPoint:
+        """Where a restore continues after a full backup that begins now."""
+        return state_files.RestoreStartingPoint(self.settings.stream_key, self._progress.segment)
 
     async def upload_next_segment(self) -> bool:
         """Upload the next batch of changes (a segment) if one is due; return whether the backup is now up to date.
@@ -164,7 +171,7 @@ class JournalShipper:
 
     async def _is_full_backup_still_usable(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
         if not record.are_encryption_keys_up_to_date(
-            self._files.read_domain_state(), await self._files.read_identity_and_key_store_files()
+            self.files.read_domain_state(), await self.files.read_identity_and_key_store_files()
         ):
             return False
         # Once a rolled-back key is accepted, its changes build on another record than a replay would arrive at.
@@ -224,10 +231,10 @@ class JournalShipper:
         generations = (
             own.generations
             if is_snapshot
-            else _read_versions_of_encrypted_files(await self._files.read_identity_and_key_store_files())
+            else _read_versions_of_encrypted_files(await self.files.read_identity_and_key_store_files())
         )
         has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
-        return has_newer_register or segment.domain_version > self._files.read_domain_state().version
+        return has_newer_register or segment.domain_version > self.files.read_domain_state().version
 
     async def _can_resume_after_segment(self, newest: StoredSegment) -> bool:
         """Return whether the database's change journal picks up where the newest backup segment ends.
@@ -296,7 +303,7 @@ class JournalShipper:
         """
         version, documents, is_complete = self._read_documents(segment.domain_version)
         registers = (
-            self._select_changed_files(await self._files.read_identity_and_key_store_files()) if is_complete else {}
+            self._select_changed_files(await self.files.read_identity_and_key_store_files()) if is_complete else {}
         )
         return replace(
             segment,
@@ -339,12 +346,12 @@ class JournalShipper:
         """
         # Read the token that is being installed first. The next token replaces it only after it has been published as
         # installed, so one of the two reads always finds it.
-        installing = self._files.read_pending_domain_token()
-        newest = self._files.read_domain_state().version
+        installing = self.files.read_pending_domain_token()
+        newest = self.files.read_domain_state().version
         documents = {} if installing is None else self._select_changed_files({PENDING_DOMAIN_TOKEN_FILE: installing})
         while version < newest and sum(map(len, documents.values())) < TARGET_SEGMENT_BYTES:
             version += 1
-            documents |= self._files.read_domain_version_files(version)
+            documents |= self.files.read_domain_version_files(version)
         return version, documents, version >= newest
 
     def _select_changed_files(self, files: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -401,6 +408,12 @@ class _BackedUpJournal:
 
 def _read_versions_of_encrypted_files(stores: Mapping[str, bytes]) -> dict[str, int]:
     return {name: parse_header(sealed).generation for name, sealed in stores.items()}
+
+
+def describe_failure(error: Exception) -> str:
+    """Return the message of an expected error, and otherwise only its type, since the message might quote a secret."""
+    message = str(error) if isinstance(error, KeysteadError | OSError) else ""
+    return message[:_MAX_REASON_CHARACTERS] or type(error).__name__
 
 
 async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:

@@ -3,16 +3,21 @@
 import errno
 import os
 import re
+import shutil
 import stat
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import IO, Final, NamedTuple, Protocol
 
 from keystead.core.backup_segments import MAX_SEGMENT_BYTES, Segment, SegmentReference, open_segment, seal_segment
 from keystead.core.ports import Disk
 from keystead.errors import FormatError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 
+DOWNLOAD_PIECE_BYTES: Final = 1024 * 1024
+_UPLOAD_FILE: Final = "upload.new"
+_READ_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _SEGMENT_NAME_PATTERN: Final = re.compile(r"([0-9]{16})\.segment")
 
 
@@ -30,6 +35,18 @@ class BackupTarget(Protocol):
 
     def create(self, name: str, content: bytes) -> None:
         """Store a new file durably; fails if the name is taken."""
+
+    def list_children(self) -> Iterable[str]:
+        """Return the names of the files and directories, but nothing inside the latter."""
+
+    def upload(self, name: str, file: IO[bytes]) -> None:
+        """Like ``create``, for content that may not fit into memory."""
+
+    def download(self, name: str) -> Iterator[bytes]:
+        """Yield the content of a file, piece by piece."""
+
+    def remove(self, name: str) -> None:
+        """Delete a file, if it exists."""
 
 
 class DirectoryTarget:
@@ -53,15 +70,50 @@ class DirectoryTarget:
         """Return at most the first ``max_bytes`` of a file; None if it is missing, a link or a named pipe."""
         if not self.exists(name) or not stat.S_ISREG((self._directory / name).lstat().st_mode):
             return None
-        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-        with os.fdopen(os.open(self._directory / name, flags), "rb") as file:
+        with os.fdopen(os.open(self._directory / name, _READ_FLAGS), "rb") as file:
             return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))
 
     def create(self, name: str, content: bytes) -> None:
         """Store a new file durably; fails if the name is taken."""
+        self._require_unused_name(name)
+        self._disk.write(name, content)
+
+    def list_children(self) -> list[str]:
+        """Return the names of the files and directories."""
+        return self.list_names("")
+
+    def upload(self, name: str, file: IO[bytes]) -> None:
+        """Store a new file durably, and completely or not at all; fails if the name is taken."""
+        self._require_unused_name(name)
+        temporary = self._directory / _UPLOAD_FILE
+        temporary.unlink(missing_ok=True)  # left by a killed process
+        try:
+            with open(temporary, "xb", opener=partial(os.open, mode=0o600)) as copy:
+                shutil.copyfileobj(file, copy, DOWNLOAD_PIECE_BYTES)
+                copy.flush()
+                os.fsync(copy.fileno())
+            temporary.rename(self._directory / name)
+        finally:
+            temporary.unlink(missing_ok=True)
+        descriptor = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def download(self, name: str) -> Iterator[bytes]:
+        """Yield the content of a file; nothing if it is a link or a named pipe."""
+        if stat.S_ISREG((self._directory / name).lstat().st_mode):
+            with os.fdopen(os.open(self._directory / name, _READ_FLAGS), "rb") as file:
+                yield from iter(partial(file.read, DOWNLOAD_PIECE_BYTES), b"")
+
+    def remove(self, name: str) -> None:
+        """Delete a file, if it exists."""
+        (self._directory / name).unlink(missing_ok=True)
+
+    def _require_unused_name(self, name: str) -> None:
         if self.exists(name):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._directory / name))
-        self._disk.write(name, content)
 
 
 class StoredSegment(NamedTuple):
@@ -80,8 +132,8 @@ class SegmentStore:
 
     def list_numbers(self, after: int) -> list[int]:
         """Return the segment numbers in use above ``after``, in ascending order. The files are not verified."""
-        matches = map(_SEGMENT_NAME_PATTERN.fullmatch, self._target.list_names(format_segment_name(after)))
-        return sorted(number for match in matches if match and (number := int(match[1])) > after)
+        numbers = map(parse_segment_number, self._target.list_names(format_segment_name(after)))
+        return sorted(number for number in numbers if number is not None and number > after)
 
     def exists(self, number: int) -> bool:
         """Return whether a segment with this number exists."""
@@ -121,3 +173,9 @@ class SegmentStore:
 def format_segment_name(number: int) -> str:
     """Return the file name of a backup segment. The number is zero-padded, so that the names sort in numeric order."""
     return f"{number:016}.segment"
+
+
+def parse_segment_number(name: str) -> int | None:
+    """Return the number in the file name of a segment; None for any other name."""
+    match = _SEGMENT_NAME_PATTERN.fullmatch(name)
+    return None if match is None else int(match[1])

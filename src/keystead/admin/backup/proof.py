@@ -1,0 +1,122 @@
+"""Tests an unpacked backup with nothing but its own content (``spec/encrypted-backups.md``, section 4)."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.bootstrap import backup_proof
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.bootstrap.supervisor import children
+from keystead.core.backup_catalog import Proof
+from keystead.core.keys.record import KeyRecord
+from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
+from keystead.host import service_names
+from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
+from keystead.host.system import HostDisk
+from keystead.persistence import key_reader, sealed_file, shared_store, sqlite
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
+from keystead.services.security_module.backup_proof import ClosedKeys, ProofInput, ProofOutput
+from keystead.services.security_module.state import module_file
+
+_BATCH_KEYS: Final = 500
+_MAX_NAMED_KEYS: Final = 5
+_SELECT_TOKENS: Final = "SELECT version, token FROM key_tokens WHERE key_id = ?"
+_SELECT_ATTACHMENTS: Final = "SELECT kind, content FROM key_attachments WHERE key_id = ? AND kind != ?"
+
+
+class ProofResult(msgspec.Struct, frozen=True):
+    """The result of a test."""
+
+    proof: Proof
+    problem: str = ""
+    opened_keys: int = 0
+    external_keys: int = 0
+    closed: ClosedKeys | None = None
+    """None if no key was opened."""
+
+
+def prove_backup(directory: Path, domain: str) -> ProofResult:
+    """Test the secrets in an unpacked backup, whose documents and database are already verified."""
+    if problem := _find_damaged_secret(directory):
+        return ProofResult(Proof.FAILED, problem)
+    modules = {name: _read_module_files(directory / name) for name in service_names.read_module_list(directory)}
+    modules = {name: files for name, files in modules.items() if files.keys() - {module_file.FILE_NAME}}
+    if not modules:
+        return ProofResult(Proof.CHECKED)
+    documents = {path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if path.is_file()}
+    try:
+        output = _open_keys(ProofInput(bytes.fromhex(domain), documents, modules), directory / SQLITE_FILE)
+    except RepositoryUnavailable as error:
+        return ProofResult(Proof.FAILED, f"its keys cannot be read: {error}")
+    if output.problem:
+        return ProofResult(Proof.FAILED, output.problem)
+    if output.unreadable:
+        named = ", ".join(output.unreadable[:_MAX_NAMED_KEYS])
+        problem = f"{len(output.unreadable)} of its keys do not open, such as {named}"
+        return ProofResult(Proof.FAILED, problem, output.opened, output.external, output.closed)
+    return ProofResult(Proof.PROVED, "", output.opened, output.external, output.closed)
+
+
+def _find_damaged_secret(directory: Path) -> str:
+    """Return which secret of the other services is unusable; empty if none is."""
+    for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
+        disk = HostDisk(directory / service)
+        file_name = sealed_file.format_sealed_file_name(name)
+        if disk.read(file_name) is None:
+            if name == shared_store.IDENTITY_STORE_NAME:
+                return "it has no identity store"
+            continue
+        try:
+            sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).read()
+        except Refusal:
+            return f"{service}/{file_name} does not decrypt"
+    for path in sorted(directory.glob(f"*/{service_names.OPERATOR_KEY_FILE}")):
+        if path.parent.name != service_names.FIRST_HUMAN_OPERATOR_NAME:  # a person may have set a passphrase
+            try:
+                load_operator_identity(str(path))
+            except OperatorError:
+                return f"{path.relative_to(directory)} is damaged"
+    return ""
+
+
+def _read_module_files(directory: Path) -> dict[str, bytes]:
+    paths = [*directory.glob(module_file.FILE_NAME), *directory.glob(service_names.ROOT_SECRET_FILE_PATTERN)]
+    return {path.name: path.read_bytes() for path in paths}
+
+
+def _open_keys(given: ProofInput, database: Path) -> ProofOutput:
+    """Have a confined process open the keys, so that no domain key is ever in this one."""
+    command = [*children.KEYSTEAD_COMMAND, backup_proof.COMMAND]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:  # noqa: S603 - our own
+        with suppress(BrokenPipeError):  # it stops reading if a module cannot start
+            for frame in _encode_input(given, database):
+                process.stdin.write(frame)  # type: ignore[union-attr]
+        output, _ = process.communicate()
+    if process.returncode:
+        return ProofOutput(f"the process that opens its keys ended with status {process.returncode}")
+    return msgspec.msgpack.decode(output, type=ProofOutput)
+
+
+def _encode_input(given: ProofInput, database: Path) -> Iterator[bytes]:
+    yield backup_proof.encode_frame(given)
+    with sqlite.open_read_only(database) as connection:
+        (total,) = connection.execute("SELECT count(*) FROM keys").fetchone()
+        heads = connection.execute("SELECT key_id, head FROM keys")
+        batches = iter(lambda: heads.fetchmany(_BATCH_KEYS), [])
+        for batch in show_progress(batches, lambda done: f"opened {done} of {total} keys", len):
+            yield backup_proof.encode_frame(
+                [(key_id, _read_record(connection, key_id, head)) for key_id, head in batch]
+            )
+
+
+def _read_record(connection: sqlite.Connection, key_id: str, head: bytes) -> KeyRecord:
+    tokens = connection.execute(_SELECT_TOKENS, (key_id,))
+    attachments = connection.execute(_SELECT_ATTACHMENTS, (key_id, key_reader.ROW_KIND_FOR_ROLLED_BACK_KEY))
+    return KeyRecord(head, dict(tokens), dict(attachments))

@@ -1,0 +1,157 @@
+"""Recovery keys, which stay with operators, and the file in which a host lists them as recipients."""
+
+import os
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
+from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
+from keystead.host.system import HostClock, HostDisk, fsync_directory
+from keystead.host.terminal import print_message
+from keystead.primitives import age
+from keystead.primitives.digest import hash_with_label, sha256
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.sealing import SALT_BYTES, derive_key_material
+
+MAX_RECIPIENTS: Final = 16
+WRITER_DIRECTORY: Final = Path("backup-writer")
+"""In the data directory. It is left out of backups, so that a finder of one cannot forge others."""
+KEYS_FILE: Final = WRITER_DIRECTORY / "keys"
+_FINGERPRINT_BYTES: Final = 8
+_TAG_KEY_BYTES: Final = 32
+_MAX_KEY_FILE_BYTES: Final = 64 * 1024
+
+
+@dataclass(frozen=True)
+class Recipient:
+    """What a host needs to write backups for one recovery key. It opens no backup."""
+
+    public_key: str
+    salt: bytes
+    tag_key: bytes = field(repr=False)
+    added: int
+
+    @property
+    def fingerprint(self) -> str:
+        """The short name of the recovery key."""
+        return compute_fingerprint(self.public_key)
+
+
+class WriterKeys(msgspec.Struct, frozen=True):
+    """The settings of the backup writer."""
+
+    recipients: tuple[Recipient, ...] = ()
+    root_secrets: bool | None = None
+    """Whether backups have root secrets; None to include them unless the domain has a recovery member."""
+
+    @property
+    def fingerprints(self) -> tuple[str, ...]:
+        """The fingerprint of each recipient."""
+        return tuple(recipient.fingerprint for recipient in self.recipients)
+
+    @property
+    def digest(self) -> str:
+        """A value that changes with these settings."""
+        return sha256(msgspec.json.encode(self)).hex()
+
+
+def compute_fingerprint(public_key: str) -> str:
+    """Return the short name of an age recipient."""
+    return hash_with_label(DomainSeparationLabel.BACKUP_RECIPIENT, public_key.encode())[:_FINGERPRINT_BYTES].hex()
+
+
+def derive_tag_key(identity: age.Identity, salt: bytes) -> bytes:
+    """Return the key with which one host shows the holder of a recovery key that it wrote a backup."""
+    key = bytearray(_TAG_KEY_BYTES)
+    derive_key_material(identity.seed, DomainSeparationLabel.BACKUP_TAG, salt, key)
+    return bytes(key)
+
+
+def add_recipient(keys: WriterKeys, identity: age.Identity) -> WriterKeys:
+    """Return the settings with this recovery key among the recipients; raises ForbiddenError if there are too many."""
+    if compute_fingerprint(identity.recipient) in keys.fingerprints:
+        return keys
+    if len(keys.recipients) >= MAX_RECIPIENTS:
+        raise ForbiddenError(f"backups already have {MAX_RECIPIENTS} recipients", "remove or replace one of them")
+    salt = SystemRandomness().generate_bytes(SALT_BYTES)
+    recipient = Recipient(identity.recipient, salt, derive_tag_key(identity, salt), HostClock().now())
+    return msgspec.structs.replace(keys, recipients=(*keys.recipients, recipient))
+
+
+def read_recovery_key(path: Path) -> age.Identity:
+    """Return the key in an age identity file, which may be a pipe; raises OperatorError."""
+    try:
+        with path.open("rb") as file:
+            text = file.read(_MAX_KEY_FILE_BYTES).decode("utf-8-sig", errors="replace")
+    except OSError as error:
+        raise NotFoundError(
+            f"cannot read the recovery key {path}: {error.strerror}", "check the path after --recovery-key"
+        ) from None
+    lines = [line.strip() for line in text.splitlines() if not line.startswith("#")]
+    try:
+        return age.Identity.parse("".join(lines))
+    except FormatError:
+        raise ForbiddenError(
+            f"{path} exists, but is not a recovery key, or is damaged",
+            "name a file with one key that begins with AGE-SECRET-KEY-PQ-1, or a new file to create a key",
+        ) from None
+
+
+def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age.Identity:
+    """Return the recovery key in a file, and create the file if there is none; raises OperatorError.
+
+    The file must be outside ``backed_up_directories``.
+    """
+    for directory in backed_up_directories:
+        if path.resolve().is_relative_to(directory.resolve()):
+            raise UsageError(
+                f"the recovery key must not be in {directory}, where it would be stored with the backups",
+                "choose a file elsewhere with --recovery-key",
+            )
+    if os.path.lexists(path):
+        identity = read_recovery_key(path)
+        print_message(f"using the existing recovery key {compute_fingerprint(identity.recipient)} in {path}")
+        return identity
+    seed = bytearray(age.SEED_BYTES)
+    SystemRandomness().fill(seed)
+    identity = age.Identity(bytes(seed))
+    fingerprint = compute_fingerprint(identity.recipient)
+    text = f"# Keystead recovery key {fingerprint}\n# public key: {identity.recipient}\n{identity.format()}\n"
+    write_secret_file(path, text.encode())
+    print_message(f"created the recovery key {fingerprint} in {path}")
+    return identity
+
+
+def write_secret_file(path: Path, content: bytes) -> None:
+    """Durably write a new file that only this user can read; raises OperatorError if the name is taken."""
+    try:
+        with os.fdopen(os.open(path, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb", buffering=0) as file:
+            try:
+                if file.write(content) != len(content):
+                    raise OSError(0, "the disk is full")
+                os.fsync(file.fileno())
+            except OSError:
+                path.unlink()
+                raise
+        fsync_directory(path.parent)
+    except OSError as error:
+        raise OperatorError(f"cannot create {path}: {error.strerror}", "choose another file") from None
+
+
+def read_writer_keys(path: Path) -> WriterKeys:
+    """Return the writer's settings, which are empty if the file is missing; raises OperatorError, OSError."""
+    try:
+        return msgspec.json.decode(read_regular_file(path), type=WriterKeys)
+    except FileNotFoundError:
+        return WriterKeys()
+    except msgspec.DecodeError:
+        raise OperatorError(f"{path} is damaged", "delete the file, and set up backups again") from None
+
+
+def write_writer_keys(data: Path, keys: WriterKeys) -> None:
+    """Replace the writer's settings in a data directory; raises OSError."""
+    HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))

@@ -1,0 +1,82 @@
+"""Temporary directories for unpacked backups, which keep their secrets off the disk."""
+
+import fcntl
+import os
+import shutil
+import signal
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+from typing import Final, NamedTuple
+
+from keystead.errors import OperatorError
+from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.safe_paths import resolve_private_directory
+
+SHARED_MEMORY_DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only unpredictable names are created there
+MEMORY_DIRECTORY_VARIABLE: Final = "KEYSTEAD_MEMORY_DIRECTORY"
+_PREFIX: Final = ".keystead-scratch-"
+
+
+class Scratch(NamedTuple):
+    """The place for one unpacked backup."""
+
+    directory: Path
+    """An empty directory in memory."""
+    database: Path
+    """An unused path on disk. The database can be too large for memory, and has no secrets in plaintext."""
+
+
+@contextmanager
+def create_scratch(disk_directory: Path | None = None) -> Iterator[Scratch]:
+    """Yield a place that is removed afterwards, even after SIGTERM; raises OperatorError, OSError."""
+    memory_directory = Path(os.environ.get(MEMORY_DIRECTORY_VARIABLE, SHARED_MEMORY_DIRECTORY))
+    if not os.access(memory_directory, os.W_OK):
+        raise OperatorError(
+            f"cannot write to {memory_directory}, which keeps the secrets of a backup off the disk",
+            f"set {MEMORY_DIRECTORY_VARIABLE} to a directory on a tmpfs",
+        )
+    with (
+        create_temporary_directory(memory_directory) as in_memory,
+        create_temporary_directory(disk_directory or Path(gettempdir())) as on_disk,
+    ):
+        (in_memory / "data").mkdir(mode=0o700)
+        yield Scratch(in_memory / "data", on_disk / SQLITE_FILE)
+
+
+@contextmanager
+def create_temporary_directory(parent: Path) -> Iterator[Path]:
+    """Yield a private directory in ``parent``, and remove those that killed processes have left there."""
+    parent = resolve_private_directory(parent)
+    for leftover in parent.glob(f"{_PREFIX}*"):
+        # An empty directory may be so new that its owner has not locked it yet.
+        with suppress(OSError), _lock(leftover):
+            if leftover.lstat().st_uid == os.geteuid() and any(leftover.iterdir()):
+                shutil.rmtree(leftover)
+    with _exit_on_sigterm(), TemporaryDirectory(prefix=_PREFIX, dir=parent) as name, _lock(Path(name), wait=True):
+        yield Path(name)
+
+
+@contextmanager
+def _lock(directory: Path, *, wait: bool = False) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def _exit_on_sigterm() -> Iterator[None]:
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    previous = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)

@@ -1,0 +1,71 @@
+"""Encrypted full backups that a scheduled job takes, where no coordinator can: in containers and on Kubernetes."""
+
+import os
+from pathlib import Path
+
+import msgspec
+
+from keystead.admin.backup import advice, automatic_status, commands, create, recovery_keys, setup, writer
+from keystead.admin.backup.scratch import create_scratch
+from keystead.core.backup_catalog import Proof
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
+from keystead.host.open_directories import move_file_into_directory, open_directory
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_time
+from keystead.primitives.process_hardening import disable_memory_dumps
+from keystead.services.coordinator.continuous_backup.full_files import CIPHERTEXT_SUFFIX
+
+
+def write_keys_file(recovery_files: list[Path], output: Path, *, as_json: bool) -> int:
+    """Write the file with which a job encrypts backups for these recovery keys; raises OperatorError."""
+    if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
+        raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
+    keys = recovery_keys.WriterKeys()
+    for file in recovery_files:
+        keys = recovery_keys.add_recipient(keys, recovery_keys.load_or_create_recovery_key(file))
+        print_message(
+            f"move {file} off the hosts that run Keystead, and keep two copies apart from the backups",
+            "no backup can be restored without it. It opens everything in the backups, without a quorum",
+        )
+    recovery_keys.write_secret_file(output, msgspec.json.encode(keys))
+    if as_json:
+        print_json({"written": str(output), "recipients": keys.fingerprints})
+    print_message(f"written: {output}, for keystead backup --encrypt-with. It opens no backup, but can forge one")
+    return ExitStatus.DONE
+
+
+def take_encrypted_backup(
+    data: Path, directory: Path, keys_file: Path, keep: int | None, *, root_slots: bool, as_json: bool
+) -> int:
+    """Write an encrypted backup to a directory, and test it; raises OperatorError."""
+    if not directory.is_dir():
+        raise UsageError(f"--encrypt-with needs a backup directory, but {directory} is not one", "correct --to")
+    setup.require_encrypted_backups(data)
+    keys = recovery_keys.read_writer_keys(keys_file)
+    if not keys.recipients:
+        raise NotFoundError(f"there are no recipients in {keys_file}", "create that file with keystead backup keygen")
+    disable_memory_dumps()
+    data = data.resolve()
+    installation = create.require_installation(data)
+    root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
+    target = commands.choose_backup_file(directory.absolute(), CIPHERTEXT_SUFFIX)
+    with create_scratch() as copy, open_directory(target.parent) as directory_fd:
+        taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
+        state = create.verify_domain(copy.directory, installation.domain)
+        manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
+        entry, _, file = writer.encrypt_and_prove(copy, manifest, installation, keys, target.name, None)
+        move_file_into_directory(directory_fd, file, target.name)
+        os.fsync(directory_fd)
+    if entry.proof is Proof.FAILED:
+        raise OperatorError(
+            f"{target} is written, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
+        )
+    create.record_backup(data, manifest, entry.proof)
+    if as_json:
+        print_json(automatic_status.summarize_entry(entry, str(target)))
+    else:
+        print_lines(f"backup of {format_time(taken)}: encrypted, {entry.proof} and stored as {target}")
+    if not entry.has_root_secrets:
+        print_message(advice.describe_missing_root_secrets(state, state.version))
+    commands.delete_old_backups(directory, CIPHERTEXT_SUFFIX, keep)
+    return ExitStatus.DONE

@@ -1,0 +1,115 @@
+"""Finds the authentic backups in a target, and the host whose backups reach furthest."""
+
+import re
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup import encrypted_file
+from keystead.admin.backup.encrypted_file import OpenedHeader
+from keystead.admin.backup.replay import MAX_S3_ATTEMPTS, ReplayOptions
+from keystead.bootstrap.runtime.continuous_backup import open_target
+from keystead.core.backup_segments import derive_stream_id
+from keystead.errors import Refusal
+from keystead.primitives import age
+from keystead.services.coordinator.continuous_backup import full_files
+from keystead.services.coordinator.continuous_backup.targets import BackupTarget, SegmentStore, StoredSegment
+
+_STREAM_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
+
+
+class FoundBackup(msgspec.Struct, frozen=True):
+    """A file with an authentic header."""
+
+    directory: BackupTarget
+    stream_id: str
+    file_name: str
+    opened: OpenedHeader
+
+    @property
+    def path(self) -> str:
+        """The file's path inside the target."""
+        return f"{self.stream_id}/{self.file_name}".lstrip("/")
+
+
+class Stream(msgspec.Struct, frozen=True):
+    """The backups that one host has written with one stream key, or those that no continuous backup follows."""
+
+    id: str
+    backups: list[FoundBackup]
+    """Newest first."""
+    last_segment: StoredSegment | None
+    is_continued: bool
+    """Whether the host says that it has switched to another stream."""
+
+    @property
+    def rank(self) -> tuple[int, ...]:
+        """A value that is greater for a stream that reaches further. The clock only decides between equal ones."""
+        newest = self.backups[0].opened.description
+        reached = (newest.checkpoint.epoch, newest.checkpoint.position, newest.domain_version, 0)
+        time = newest.taken
+        if self.last_segment is not None:
+            segment = self.last_segment.segment
+            position = (segment.checkpoint.epoch, segment.checkpoint.position)
+            reached = max(reached, (*position, segment.domain_version, sum(segment.generations.values())))
+            time = segment.time
+        return (*reached, not self.is_continued, time)
+
+
+class Survey(msgspec.Struct, frozen=True):
+    """What a target has for one recovery key."""
+
+    streams: list[Stream]
+    """The one that reaches furthest is first."""
+    rejected: dict[str, str]
+    """Why each other file that is named like a backup cannot be used, by path."""
+
+
+def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
+    """Read the header of every backup in a target, or of one file; raises OperatorError, OSError, PeerUnavailable."""
+    is_file = source.s3 is None and Path(source.target).is_file()
+    root = str(Path(source.target).resolve().parent) if is_file else source.target
+    open_directory = cache(partial(open_target, root, source.s3, max_s3_attempts=MAX_S3_ATTEMPTS))
+    files = [("", Path(source.target).resolve().name)] if is_file else _list_files(open_directory)
+    found: dict[tuple[str, str], list[FoundBackup]] = {}
+    rejected = {}
+    for stream_id, name in files:
+        directory = open_directory(stream_id)
+        try:
+            opened = encrypted_file.open_header(directory.read(name, age.MAX_HEADER_BYTES) or b"", identity)
+        except Refusal as refusal:
+            rejected[f"{stream_id}/{name}".lstrip("/")] = str(refusal)
+            continue
+        start = opened.description.start
+        own_stream = "" if start is None or is_file else derive_stream_id(start.stream_key)
+        found.setdefault((own_stream, opened.description.domain), []).append(
+            FoundBackup(directory, stream_id, name, opened)
+        )
+    streams = [_read_stream(open_directory(stream_id), stream_id, backups) for (stream_id, _), backups in found.items()]
+    return Survey(sorted(streams, key=lambda stream: stream.rank, reverse=True), rejected)
+
+
+def _list_files(open_directory: Callable[[str], BackupTarget]) -> Iterator[tuple[str, str]]:
+    for child in sorted(open_directory("").list_children()):
+        if child.endswith(full_files.CIPHERTEXT_SUFFIX):
+            yield "", child
+        elif _STREAM_ID_PATTERN.fullmatch(child):
+            names = open_directory(child).list_names(full_files.NAME_PREFIX)
+            yield from ((child, name) for name in sorted(names) if full_files.NAME_PATTERN.fullmatch(name))
+
+
+def _read_stream(directory: BackupTarget, stream_id: str, backups: list[FoundBackup]) -> Stream:
+    # The names in the descriptions are authentic, so whoever renames files cannot make an old backup the newest.
+    backups.sort(key=lambda backup: backup.opened.description.name, reverse=True)
+    start = backups[0].opened.description.start
+    if start is None or not stream_id:
+        return Stream("", backups, None, is_continued=False)
+    store = SegmentStore(directory, start.stream_key)
+    try:
+        last = store.read_newest(store.list_numbers(0))
+        return Stream(stream_id, backups, last, directory.exists(full_files.CONTINUED_FILE))
+    except FileNotFoundError:  # the backup was moved out of its directory
+        return Stream(stream_id, backups, None, is_continued=False)

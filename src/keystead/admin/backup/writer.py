@@ -1,0 +1,177 @@
+"""The backup writer: reads a host's secrets, encrypts them with a copy of the database, and tests the result.
+
+Under systemd it runs as root without a network. It does not trust the coordinator, in whose directory it works.
+"""
+
+import fcntl
+import os
+import shutil
+import stat
+from functools import partial
+from pathlib import Path
+from typing import IO, Final, NamedTuple
+
+import msgspec
+
+from keystead.admin.backup import archive, continuous_files, create, encrypted_file, recovery_keys
+from keystead.admin.backup.proof import ProofResult, prove_backup
+from keystead.admin.backup.recovery_keys import WriterKeys
+from keystead.admin.backup.scratch import Scratch, create_scratch
+from keystead.core.backup_catalog import BackupEntry
+from keystead.core.backup_segments import derive_stream_id
+from keystead.core.domain.backup_secrets import list_recovery_members
+from keystead.core.domain.state import DomainState
+from keystead.errors import KeysteadError, NotFoundError, OperatorError
+from keystead.host import open_directories, service_names
+from keystead.host.data_directory import DOMAIN_DIRECTORY, Installation
+from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, convert_os_error, print_message
+from keystead.primitives.process_hardening import disable_memory_dumps
+from keystead.services.coordinator.continuous_backup import full_files, state_files
+from keystead.services.coordinator.continuous_backup.full_files import WriterReport, WriterRequest
+from keystead.services.coordinator.continuous_backup.host_files import hash_domain_files
+
+_PIECE_BYTES: Final = 1024 * 1024
+
+
+class WrittenBackup(NamedTuple):
+    """An encrypted backup that has been tested, whatever the result."""
+
+    entry: BackupEntry
+    result: ProofResult
+    file: Path
+    """The ciphertext, in the scratch directory on disk."""
+
+
+def includes_root_secrets(keys: WriterKeys, state: DomainState) -> bool:
+    """Whether backups get root secrets. A recipient needs no quorum, so a recovery member is preferred."""
+    if keys.root_secrets is None:
+        return not list_recovery_members(state, state.version)
+    return keys.root_secrets
+
+
+def encrypt_and_prove(
+    copy: Scratch,
+    manifest: archive.Manifest,
+    installation: Installation,
+    keys: WriterKeys,
+    name: str,
+    start: state_files.RestoreStartingPoint | None,
+) -> WrittenBackup:
+    """Encrypt a complete copy of a data directory, and test what the ciphertext contains."""
+    description = encrypted_file.Description(
+        name=name,
+        taken=manifest.taken,
+        domain=manifest.domain,
+        domain_version=manifest.version,
+        region=installation.region,
+        manifest_digest=encrypted_file.hash_manifest(manifest),
+        checkpoint=continuous_files.read_journal_checkpoint(copy.directory),
+        start=start,
+    )
+    opened = encrypted_file.build_header(description, keys.recipients)
+    file = copy.database.with_suffix(full_files.CIPHERTEXT_SUFFIX)
+    digest = encrypted_file.write_file(file, opened, archive.generate_archive(manifest, copy.directory))
+    copy.database.unlink()  # makes room for the copy that is tested
+    with create_scratch(file.parent) as tested, file.open("rb") as stored:
+        encrypted_file.unpack_file(iter(partial(stored.read, _PIECE_BYTES), b""), opened, *tested)
+        result = prove_backup(tested.directory, manifest.domain)
+    entry = BackupEntry(
+        id=manifest.id,
+        stream_id="" if start is None else derive_stream_id(start.stream_key),
+        name=name,
+        segment_number=0 if start is None else start.segment.number,
+        taken=manifest.taken,
+        size=file.stat().st_size,
+        sha256=digest,
+        domain_version=manifest.version,
+        domain_keys=tuple(manifest.domain_keys),
+        has_root_secrets=manifest.has_root_secrets,
+        keys_digest=keys.digest,
+        recipients=keys.fingerprints,
+        proof=result.proof,
+        problem=result.problem,
+    )
+    return WrittenBackup(entry, result, file)
+
+
+def serve_requests(data: Path) -> int:
+    """Write the backups that the coordinator has asked for, and leave a report for each."""
+    disable_memory_dumps()
+    installation = create.require_installation(data)
+    with (
+        open_directories.open_directory(data.resolve()) as data_fd,
+        open_directories.open_or_create_directory(service_names.COORDINATOR_SERVICE, data_fd) as coordinator_fd,
+        open_directories.open_or_create_directory(full_files.DIRECTORY, coordinator_fd) as directory_fd,
+    ):
+        for name in os.listdir(directory_fd):  # noqa: PTH208 - a descriptor
+            if name.endswith(full_files.REQUEST_SUFFIX):
+                _serve_request(data.resolve(), installation, name.removesuffix(full_files.REQUEST_SUFFIX), directory_fd)
+    return ExitStatus.DONE
+
+
+def _serve_request(data: Path, installation: Installation, backup_id: str, directory_fd: int) -> None:
+    request_name = f"{backup_id}{full_files.REQUEST_SUFFIX}"
+    try:
+        content = read_regular_file(Path(request_name), directory_fd)
+        database = _open_and_lock(f"{backup_id}{full_files.DATABASE_SUFFIX}", directory_fd)
+    finally:  # a request that stays would start the writer again and again
+        open_directories.remove_files(directory_fd, [request_name])
+    with database:
+        try:
+            request = state_files.decode_state_file(request_name, content, WriterRequest)
+            report = _write_backup(data, installation, backup_id, request, database, directory_fd)
+        except OSError as error:
+            report = WriterReport(failure=convert_os_error(error).problem)
+        except KeysteadError as error:
+            report = WriterReport(failure=str(error))
+        if report.failure:
+            print_message(f"no backup was written: {report.failure}")
+        report_name = f"{backup_id}{full_files.REPORT_SUFFIX}"
+        open_directories.write_owner_only_file(directory_fd, report_name, msgspec.json.encode(report))
+
+
+def _open_and_lock(name: str, directory_fd: int) -> IO[bytes]:
+    """Open the copy of the database. The lock tells the coordinator that this process is still running."""
+    descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=directory_fd)
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
+        raise OperatorError(f"{name} is not a regular file", "find out what changed the coordinator's directory")
+    fcntl.flock(descriptor, fcntl.LOCK_EX)
+    return os.fdopen(descriptor, "rb")
+
+
+def _write_backup(
+    data: Path,
+    installation: Installation,
+    backup_id: str,
+    request: WriterRequest,
+    database: IO[bytes],
+    directory_fd: int,
+) -> WriterReport:
+    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    if not keys.recipients:
+        raise NotFoundError("backups have no recipient", "run keystead backup setup")
+    root_secrets = includes_root_secrets(keys, create.verify_domain(data, installation.domain))
+    with create_scratch(data / recovery_keys.WRITER_DIRECTORY) as copy:
+        with os.fdopen(os.open(copy.database, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb") as file:
+            shutil.copyfileobj(database, file)
+        create.complete_copy(data, copy.directory, copy.database, root_slots=root_secrets)
+        state = create.verify_domain(copy.directory, installation.domain)
+        if hash_domain_files(HostDisk(copy.directory / DOMAIN_DIRECTORY), state) != request.domain_digest:
+            return WriterReport()
+        continuous_files.store_replay_starting_point(copy.directory, request.start)
+        manifest = create.build_manifest(copy.directory, state, request.taken, root_slots=root_secrets)
+        manifest = msgspec.structs.replace(manifest, id=backup_id)
+        record = continuous_files.build_full_backup_record(copy.directory, request.start, request.taken, state)
+        written = encrypt_and_prove(copy, manifest, installation, keys, request.name, request.start)
+        owner = os.fstat(directory_fd)
+        if owner.st_uid != os.geteuid():
+            os.chown(written.file, owner.st_uid, owner.st_gid)
+        open_directories.move_file_into_directory(directory_fd, written.file, backup_id + full_files.CIPHERTEXT_SUFFIX)
+    if written.result.closed is not None:
+        closed = msgspec.json.encode(written.result.closed)
+        open_directories.write_owner_only_file(directory_fd, backup_id + full_files.CLOSED_KEYS_SUFFIX, closed)
+    print_message(f"written: {request.name}, {written.entry.proof}")
+    return WriterReport(written.entry, record)

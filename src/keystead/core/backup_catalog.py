@@ -1,0 +1,94 @@
+"""The full backups that a host takes by itself: when the next one is due, and which old ones can be deleted."""
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS: Final = 5
+DAY_MS: Final = 86_400_000
+DEFAULT_KEPT_BACKUPS: Final = 7
+DEFAULT_KEPT_DAYS: Final = 14
+
+
+class Proof(StrEnum):
+    """The result of testing a backup with nothing but its own content (``spec/encrypted-backups.md``, section 4)."""
+
+    PROVED = "proved"
+    CHECKED = "checked"
+    FAILED = "failed"
+
+
+class BackupPolicy(msgspec.Struct, frozen=True):
+    """What operators have asked of the automatic backups."""
+
+    keys_digest: str
+    """Identifies the settings of the backup writer, which the coordinator cannot read."""
+    recipients: tuple[str, ...]
+    """The fingerprints of the current recovery keys."""
+    drilled: tuple[str, ...] = ()
+    """Those with which a drill has succeeded since a recipient was last removed."""
+    keep: int = DEFAULT_KEPT_BACKUPS
+    keep_days: int = DEFAULT_KEPT_DAYS
+    order: str = ""
+    """A random value that ``keystead backup now`` changes."""
+
+
+class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """One encrypted full backup."""
+
+    id: str
+    stream_id: str
+    name: str
+    segment_number: int
+    """A restore needs the segments after this one."""
+    taken: int
+    size: int
+    sha256: str
+    domain_version: int
+    domain_keys: tuple[str, ...]
+    has_root_secrets: bool
+    keys_digest: str
+    recipients: tuple[str, ...]
+    proof: Proof
+    problem: str = ""
+    """Why the proof failed."""
+    order: str = ""
+    is_on_host: bool = False
+    """Whether the target is on the file system of the data directory."""
+    is_damaged: bool = False
+    """Whether the target has failed to return the same bytes."""
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the backup has passed its test, and was intact when it was last read."""
+        return self.proof is not Proof.FAILED and not self.is_damaged
+
+
+def explain_why_due(last: BackupEntry | None, policy: BackupPolicy, domain_version: int, now: int) -> str:
+    """Return why another backup is needed after ``last``; empty if none is."""
+    if last is None:
+        return "the target has no full backup"
+    reasons = {
+        "the recipients or the choice of root secrets have changed": last.keys_digest != policy.keys_digest,
+        "the domain has changed": last.domain_version != domain_version,
+        "the last backup is missing or damaged in the target": last.is_damaged,
+        "the last backup failed its test": last.proof is Proof.FAILED,
+        # The distance counts in both directions, so that a clock that was set back does not stop the backups.
+        "the last backup is a day old": abs(now - last.taken) >= DAY_MS,
+    }
+    return next((reason for reason, applies in reasons.items() if applies), "")
+
+
+def select_expired(entries: Sequence[BackupEntry], policy: BackupPolicy, now: int) -> list[BackupEntry]:
+    """Return the backups to delete. ``entries`` are in the order in which they were taken."""
+    usable = [entry for entry in entries if entry.is_usable]
+    kept = [*usable[-policy.keep :], *entries[-1:]]
+    last_by_recipient = {recipient: entry for entry in usable for recipient in entry.recipients}
+    for recipient, entry in last_by_recipient.items():
+        successors = set(policy.recipients) - set(entry.recipients)
+        is_replacement_tested = bool(policy.drilled) and successors <= set(policy.drilled)
+        if recipient not in policy.recipients and not is_replacement_tested:
+            kept.append(entry)
+    return [entry for entry in entries if entry not in kept and now - entry.taken >= policy.keep_days * DAY_MS]

@@ -1,0 +1,145 @@
+"""Opens the keys of a backup with the modules' files from the same backup. No key is stored or returned."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
+from keystead.core.ports import Randomness
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob
+from keystead.errors import OperatorError, RecordError, Refusal
+from keystead.identifiers import DomainId
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.services.security_module.membership.domain_keys import DomainKeys
+from keystead.services.security_module.membership.membership import Membership
+from keystead.services.security_module.state import root_slot, store
+from keystead.services.security_module.vault.hsm_keys import HsmKeys
+from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
+from keystead.services.security_module.vault.vault import DomainVault
+
+_TEST_MESSAGE: Final = b"this backup can be restored"
+
+
+class ProofInput(msgspec.Struct, frozen=True):
+    """The files of a backup that lead to its domain keys."""
+
+    domain: bytes
+    documents: dict[str, bytes]
+    modules: dict[str, dict[str, bytes]]
+    """The files of each module that has a root secret in the backup."""
+
+
+class ClosedKeys(msgspec.Struct):
+    """The IDs of the keys in a backup that are no longer meant to be used."""
+
+    suspended: list[str] = []
+    shredded: list[str] = []
+    recoverable: list[str] = []
+    """Those of the shredded keys whose material the backup's domain keys still decrypt."""
+
+
+class ProofOutput(msgspec.Struct):
+    """What could be opened."""
+
+    problem: str = ""
+    """Why no key could be tried."""
+    opened: int = 0
+    external: int = 0
+    """The number of keys whose material is in a hardware security module or an external key store."""
+    unreadable: list[str] = []
+    closed: ClosedKeys = msgspec.field(default_factory=ClosedKeys)
+
+
+class _MemoryDisk:
+    def __init__(self, files: dict[str, bytes]) -> None:
+        self._files = dict(files)
+
+    def read(self, name: str) -> bytes | None:
+        return self._files.get(name)
+
+    def write(self, name: str, content: bytes) -> None:
+        self._files[name] = content
+
+    def remove(self, name: str) -> None:
+        self._files.pop(name, None)
+
+
+def open_keys(
+    given: ProofInput, records: Iterable[tuple[str, KeyRecord]], randomness: Randomness, now: int
+) -> ProofOutput:
+    """Start every module as a restore would, and open each record with the one that has the newest domain keys."""
+    domain = DomainDirectory(_MemoryDisk(given.documents), DomainId(given.domain))
+    members = []
+    for name, files in given.modules.items():
+        try:
+            state_store, membership = _start_module(_MemoryDisk(files), domain, randomness, now)
+        except OperatorError as error:
+            return ProofOutput(f"{name} cannot start: {error.problem}")
+        if not membership.has_no_domain and membership.installed_domain.keys:
+            members.append((state_store.identity.id, membership.installed_domain))
+    if not members:
+        return ProofOutput("no module in the backup has the domain keys")
+    module_id, installed = max(members, key=lambda member: member[1].state.version)
+    domain_keys = DomainKeys(randomness)
+    # Retired domain keys are used too, because operators can reinstate them after a restore.
+    domain_keys.replace_keys(installed.keys, installed.state.newest_key_id, frozenset())
+    vault = DomainVault(domain_keys, randomness, RsaKeyPool(), HsmKeys(domain_keys, None, module_id))
+    output = ProofOutput()
+    for key_id, record in records:
+        try:
+            _open_key(vault, key_id, record, output)
+        except Refusal:
+            output.unreadable.append(key_id)
+        vault.discard_cached_plaintext_keys()
+    return output
+
+
+def _start_module(
+    disk: _MemoryDisk, domain: DomainDirectory, randomness: Randomness, now: int
+) -> tuple[store.StateStore, Membership]:
+    state_store = store.open_state_store(root_slot.RootSecretsInFiles(disk, randomness), disk, randomness)
+    membership = Membership(state_store, lambda: domain.domain, randomness, lambda _: None)
+    membership.install_stored_token()
+    # A module that cannot follow the later versions keeps its domain keys, and the records show whether those suffice.
+    with suppress(Refusal):
+        for predecessor, successor in domain.iter_verified_tokens():
+            if successor.state.version > membership.installed_domain.state.version:
+                promises = domain.read_promises_to_install_token(predecessor, successor)
+                membership.install_token(successor.encoded, promises, b"", now)
+    return state_store, membership
+
+
+def _open_key(vault: DomainVault, key_id: str, record: KeyRecord, output: ProofOutput) -> None:
+    """Open every version of a key, and add the key to ``output``; raises Refusal."""
+    key = vault.open_record(KeyRecord(record.head, {}, {}))
+    metadata = key.metadata
+    if metadata.key_id != key_id:
+        raise RecordError("the record belongs to another key")
+    if metadata.shredded:
+        output.closed.shredded.append(key_id)
+        key = msgspec.structs.replace(key, tokens=record.tokens)
+        if any(_can_open_version(vault, key, version) for version in record.tokens):
+            output.closed.recoverable.append(key_id)
+        return
+    key = vault.open_record(record)
+    if metadata.store is not None:
+        output.external += 1
+        return
+    for number in [version.number for version in metadata.all_versions if version.has_material]:
+        vault.rewrap_token(key, number)
+    if metadata.suspended is not None:
+        output.closed.suspended.append(key_id)
+    elif metadata.spec == "SYMMETRIC_DEFAULT" and metadata.versions and metadata.newest_version.has_material:
+        blob = vault.make_encryptor(key, {})(_TEST_MESSAGE)
+        vault.decrypt(key, CiphertextBlob.decode(blob), {})
+    output.opened += 1
+
+
+def _can_open_version(vault: DomainVault, key: VerifiedKeyRecord, version: int) -> bool:
+    try:
+        vault.decrypt_material(key, version).wipe()
+    except Refusal:
+        return False
+    return True
