@@ -477,7 +477,7 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     expect(page.locator("[aria-current=step]")).to_have_text(re.compile("Retire the old one|Drop it"))
     expect(page.get_by_role("row").filter(has_text="module-1")).to_contain_text("Reachable")
     expect(page.get_by_role("group", name="Versions").locator("tbody tr")).to_contain_text(["2add-domain-key"])
-    expect(page.get_by_text("keystead backup --to FILE --with-root-slots")).to_be_visible()
+    expect(page.get_by_text("keystead backup setup")).to_be_visible()
     assert find_accessibility_violations(page) == []
 
 

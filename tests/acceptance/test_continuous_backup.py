@@ -99,7 +99,7 @@ def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path:
         assert read_status_json(data)["problems"] == []
         destroy(service)
     printed = run_transcript(transcript[first_restore:], tmp_path)
-    assert [line.partition(" 20")[0] for line in printed[1]] == [
+    assert [line.partition(" 20")[0] for line in printed[0][:3]] == [
         "backup of",
         "keys up to",
         "users and the domain up to",

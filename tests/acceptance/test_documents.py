@@ -37,7 +37,7 @@ KEY_PAGES = (
     "docs/how-to/shred-a-key.md",
     "docs/how-to/suspend-a-key.md",
     "docs/how-to/audit-trail.md",
-    "docs/how-to/back-up-and-restore.md",
+    "docs/how-to/backup-files.md",
     "docs/how-to/assume-a-role.md",
     "docs/how-to/aws-iam.md",
 )
@@ -49,6 +49,7 @@ SERVICE_PAGES = (
     "docs/how-to/placement.md",
     "docs/how-to/rotate-domain-keys.md",
     "docs/how-to/add-and-remove-modules.md",
+    "docs/how-to/back-up-and-restore.md",
     "docs/how-to/disaster-recovery.md",
     "docs/how-to/keep-root-secrets-in-memory.md",
 )

@@ -229,3 +229,11 @@ def test_only_the_fetcher_gets_its_tokens_and_its_proxy() -> None:
 def test_unusable_settings_of_the_fetcher_are_rejected(values: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         render_chart("fetcher.enabled=true", values)
+
+
+def test_the_backup_job_encrypts_with_the_keys_in_a_secret() -> None:
+    job = render_chart("backup.enabled=true", "backup.keysSecret=own")["CronJob", "keystead-backup"]
+    pod = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["args"][-2:] == ["--encrypt-with", "/keys/backup.keys"]
+    assert {"name": "keys", "mountPath": "/keys", "readOnly": True} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "keys", "secret": {"secretName": "own"}} in pod["volumes"]

@@ -114,7 +114,8 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
 
     engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypted() == old
-    engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Restore a backup"))
+    backing_up = [*pages.read_commands(PAGE, "Back up"), *pages.read_commands(PAGE, "Restore a backup")]
+    assert "proved" in engine.type(CD_COMMAND, *(one.replace("/mnt/backup", '"$PWD/backups"') for one in backing_up))
     engine.type(CD_COMMAND, copying.partition(" && ")[2])
     assert decrypted() == old
 

@@ -18,7 +18,7 @@ def read_section(page: str, heading: str) -> str:
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 
 
-BACKUP_COMMAND = re.findall("as root: `(.*?)`", read_section("back-up-and-restore.md", "Back up"))[0]
+BACKUP_COMMAND = re.findall("as root: `(.*?)`", read_section("backup-files.md", "Back up"))[0]
 """The backup command for a host under systemd."""
 
 

@@ -32,7 +32,7 @@ def read_report(host: Machine) -> dict:
 def create_user_and_wait_for_backup(host: Machine, user: str, target: str) -> None:
     """Create a user, and return once a restore has it and all keys."""
     host.run(f"runuser -u keystead-authentication -- keystead principal put user/{user} {DATA_OPTION}")
-    check = f"rm -rf drill && keystead restore keystead.backup --changes-from {target} --data drill"
+    check = f"rm -rf drill && keystead restore --from {target} --recovery-key recovery.key --data drill"
     wait_until(lambda: user in host.run(f"{check} && keystead principal list --data drill"))
 
 
@@ -43,6 +43,13 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
     host.lose_power()
     host.boot()
     site.wait_until_served()
+    assert "proved" in retry_until_success(lambda: host.run("keystead backup now"))
+    assert "proved" in host.run("keystead backup drill --recovery-key recovery.key")
+    assert "PrivateNetwork=yes" in host.run("systemctl show keystead-backup.service")
+    for secret in ("backup-writer/keys", "module-1/module.sealed"):
+        assert host.try_run(f"runuser -u keystead-coordinator -- cat /var/lib/keystead/{secret}").returncode
+    host.run("keystead backup recipient add --recovery-key second.key")
+    assert not host.run("find /var/lib/keystead/authentication /var/lib/keystead/coordinator -user root")
     later = Ciphertext(site)
     create_user_and_wait_for_backup(host, "alice", "/mnt/backup")
     wait_until(lambda: read_report(host).get("failing") is False and not read_report(host)["needs_full_backup"])
@@ -53,11 +60,13 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
     host.run("systemctl stop keystead-register-copy-authentication")
     wait_until(lambda: read_report(host).get("failing"))
     host.run(f"keystead backup continuous --off {DATA_OPTION}")
-    assert not host.run("find /etc/systemd/system -name '*register-copy*' -o -name 'continuous-backup*'")
+    assert not host.run(
+        "find /etc/systemd/system -name '*register-copy*' -o -name 'continuous-backup*' -o -name '*.path'"
+    )
 
-    host = replace_lost_host(site, host, "keystead.backup", "/mnt/backup")
+    host = replace_lost_host(site, host, "recovery.key", "/mnt/backup")
     host.run("mkdir -p /mnt && mv mnt/backup /mnt/")
-    restoring, starting = pages.read_commands(PAGE, "Restore")
+    restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
     site.type_command(host, restoring)
     site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
     site.add_serving_host(host)
@@ -81,5 +90,4 @@ def test_the_coordinator_reaches_a_bucket_from_its_sandbox(site: Site, tmp_path:
         ) as s3:
             retry_until_success(lambda: s3.create_bucket(Bucket="backups"))
         site.type_command(host, f"{pages.read_commands(PAGE, 'To an S3 bucket')[0]} {DATA_OPTION}")
-        site.type_command(host, pages.BACKUP_COMMAND)
         create_user_and_wait_for_backup(host, "alice", "s3://backups/keystead --s3-settings s3.toml")

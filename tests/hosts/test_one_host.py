@@ -37,7 +37,7 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
     site.type_command(host, pages.BACKUP_COMMAND)
 
     host = replace_lost_host(site, host, "keystead.backup")
-    restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
+    restoring, starting = pages.read_commands("backup-files.md", "Restore")
     assert find_printed_command(site.type_command(host, restoring), "keystead init") == substitute(
         starting, {"operator_key": "FILE"}
     )

@@ -409,7 +409,7 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     site.hosts.clear()
     new = own_database.create_machine(site, first.name)
     new.write("keystead.backup", backup, 0o600)
-    site.type_command(new, pages.read_commands("back-up-and-restore.md", "Restore a production host")[0])
+    site.type_command(new, pages.read_commands("backup-files.md", "Restore")[0])
     founding = pages.read_commands(PAGE, "Set it up")[1]
     site.type_command(new, pages.substitute(founding, {" --operator-key ben --operator-key cy": ""}))
     site.add_serving_host(new)
@@ -425,7 +425,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     servers = wait_for_healthy_cluster(site)
     primary, lagging = servers["primary"], servers["standby"]
     lagging.run("mkdir -p /mnt/backup")
-    site.type_section(lagging, "continuous-backup.md", "Under systemd")
+    site.type_section(lagging, "backup-files.md", "Add a continuous backup")
     old, client = Ciphertext(site), site.create_client(primary.name)
     disabled = client.create_key()["KeyMetadata"]["KeyId"]
     wait_until(
@@ -507,7 +507,7 @@ def restore_with_changes(site: Site, name: str, archive: bytes) -> Machine:
     site.hosts.clear()
     new = own_database.create_machine(site, name)
     new.run("tar --extract && mkdir -p /mnt && mv mnt/backup /mnt/", archive)
-    site.type_command(new, pages.read_commands("continuous-backup.md", "Restore")[0])
+    site.type_command(new, pages.read_commands("backup-files.md", "Restore with later changes")[0])
     founding = pages.read_commands(PAGE, "Set it up")[1]
     site.type_command(
         new, pages.substitute(founding, {" --operator-key ben --operator-key cy": "", "host-a": new.name})

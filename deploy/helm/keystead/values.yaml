@@ -105,6 +105,8 @@ backup:
   enabled: false
   schedule: "17 2 * * *"
   keep: 14
+  # A secret whose key backup.keys is the output of "keystead backup keygen". Without it, backups are not encrypted.
+  keysSecret: ""
   # A job that takes longer is terminated, because no other job starts while it runs.
   deadlineSeconds: 21600
   # The volume claim for backups. Without a name, the chart creates one with this storage, which outlives the release.

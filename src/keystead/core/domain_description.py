@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 import msgspec
 
+from keystead.core.backup_catalog import Proof
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_preview import format_request_kind
@@ -65,6 +66,9 @@ class DomainStatusReader(Protocol):
 
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
+
+    async def read_last_backup_test(self) -> tuple[Proof, int] | None:
+        """Return the result and time of the last backup that was proved or checked."""
 
 
 def describe_hosts(state: DomainState, others: Mapping[str, HostClockReport | None]) -> list[extension.HostOfDomain]:
@@ -179,10 +183,16 @@ def describe_rotation(
     )
 
 
-def describe_backup(taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState) -> extension.BackupOfDomain:
+def describe_backup(
+    taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState, test: tuple[Proof, int] | None
+) -> extension.BackupOfDomain:
     """Report when a backup was taken, and whether it can still be restored.
 
     A backup can be restored as long as the security modules have all the domain keys that it depends on (``needed``).
     """
     is_restorable = None if needed is None else needed <= {key.id for key in state.domain_keys}
-    return extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)
+    backup = extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)
+    if test is None:
+        return backup
+    proof, tested = test
+    return msgspec.structs.replace(backup, test_result=proof.name, tested_date=to_api_timestamp(tested))

@@ -3,11 +3,13 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from keystead.core.backup_catalog import Proof
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain_description import DomainStatusReader, RotationBacklog, StoredDomainVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence import domain_tokens, rotations
+from keystead.persistence.backups import read_last_test
 from keystead.persistence.database import Database
 from keystead.persistence.rewrapping import SqlKeysToRewrapReader
 
@@ -65,3 +67,7 @@ class SqlDomainStatusReader(DomainStatusReader):
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
         return await rotations.read_last_backup(self._database)
+
+    async def read_last_backup_test(self) -> tuple[Proof, int] | None:
+        """Return the result and time of the last backup that was proved or checked."""
+        return await read_last_test(self._database)

@@ -108,6 +108,7 @@ async def use_as_front_end(database: Database) -> None:
         progress.read_installed_versions(),
         progress.read_last_rotation(),
         progress.read_last_backup(),
+        progress.read_last_backup_test(),
     )
     await progress.read_rotation_backlog(SimpleNamespace(old=[OLD], last_rewrap=0))
 

@@ -165,6 +165,10 @@ spec:
             - name: database
               configMap: {name: keystead-database}
             {{- end }}
+            {{- with .Values.backup.keysSecret }}
+            - name: keys
+              secret: {secretName: {{ . | quote }}}
+            {{- end }}
             - name: backups
               persistentVolumeClaim: {claimName: {{ .Values.backup.claim | default "keystead-backups" }}}
 {{- end }}
@@ -173,7 +177,7 @@ name: backup
 image: {{ .Values.image }}
 imagePullPolicy: {{ .Values.imagePullPolicy }}
 securityContext: {{- include "keystead.confined" . | nindent 2 }}
-args: [backup, --data, /data, --to, /backups, --keep, {{ .Values.backup.keep | quote }}]
+args: [backup, --data, /data, --to, /backups, --keep, {{ .Values.backup.keep | quote }}{{ if .Values.backup.keysSecret }}, --encrypt-with, /keys/backup.keys{{ end }}]
 env: {{- include "keystead.database.env" . | fromYamlArray | concat .Values.backup.env | default list | toYaml | nindent 2 }}
 resources: {{- toYaml .Values.backup.resources | nindent 2 }}
 volumeMounts:
@@ -184,6 +188,9 @@ volumeMounts:
   - {name: backups, mountPath: /backups}
   # Backups are assembled here if other users can write to the volume. An emptyDir would put secrets on the node's disk.
   - {name: backups, mountPath: /tmp, subPath: .staging}
+  {{- if .Values.backup.keysSecret }}
+  - {name: keys, mountPath: /keys, readOnly: true}
+  {{- end }}
   {{- if .Values.database.authority }}
   - {name: database, mountPath: /etc/keystead-database, readOnly: true}
   {{- end }}

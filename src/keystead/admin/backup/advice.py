@@ -8,6 +8,7 @@ from typing import Final
 
 from keystead.admin.backup.continuous_files import read_policy, read_state_file
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.provision import systemd_units
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
     has_usable_hsm,
@@ -18,6 +19,8 @@ from keystead.core.domain.backup_secrets import (
 from keystead.core.domain.state import DomainState, RootSecretStorageKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
+from keystead.host.config import production
+from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.services.coordinator.continuous_backup import state_files
 
@@ -53,6 +56,16 @@ def format_setup_command(data: Path) -> str:
         if settings is not None and settings.s3 is None:
             words[3] = settings.target
     return format_command(*words, data=data)
+
+
+def suggest_automatic_backups(data: Path) -> None:
+    """Print the way to encrypted backups, unless this host already takes them."""
+    if read_policy(data) is not None:
+        return
+    step = format_setup_command(data)
+    if production.find_configuration_directory(data) is not None and not systemd_units.are_units_installed():
+        step = "see keystead backup keygen --help"
+    print_message(f"for backups that are encrypted and tested: {step}")
 
 
 def describe_missing_root_secrets(state: DomainState, backup_version: int) -> str:

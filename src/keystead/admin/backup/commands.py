@@ -68,7 +68,7 @@ _CREDENTIALS_WARNING = (
 )
 _OBJECT_BACKUP_DOCS_HINT: Final = "see docs/how-to/store-objects.md"
 _CONTINUOUS_BACKUP_OFF_WARNING: Final = (
-    "continuous backup is off on the restored host: enable it again once the host is running"
+    "continuous backup is off on the restored host: once the host is running, run keystead backup setup"
 )
 _REQUIRED_SERVICES: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -321,6 +321,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
         next_step = advice.suggest_safer_backup(state, state.version, advice.format_backup_command(data))
         if next_step is not None:
             print_message(f"without that, losing the modules loses every key. {next_step}")
+    advice.suggest_automatic_backups(data)
     delete_old_backups(to, _SUFFIX, keep)
     return ExitStatus.DONE
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.backup import continuous_units
-from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.advice import format_backup_command, suggest_automatic_backups
 from keystead.admin.backup.continuous_files import (
     read_failure_reason,
     read_foreign_origin,
@@ -115,6 +115,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     if not switch.is_shipping:
         return report_idle_coordinator(data)
     if switch.is_new_stream:
+        suggest_automatic_backups(data)
         print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
     return ExitStatus.DONE
 

@@ -103,7 +103,7 @@ def find_continuous_backup_warnings(data: Path) -> list[str]:
 
 
 def _format_enable_command(data: Path) -> str:
-    return format_command("backup", "continuous", "--to", "TARGET", data=data)
+    return format_command("backup", "setup", "--to", "TARGET", "--recovery-key", "recovery.key", data=data)
 
 
 def _format_lag(report: ContinuousBackupReport) -> str:

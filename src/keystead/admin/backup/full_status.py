@@ -53,7 +53,7 @@ async def check_last_backup(
 def describe_backup(backup: BackupReport | None, now: int) -> str:
     """Return the text about the last backup. It promises no restore, because this host has not read it back."""
     if backup is None:
-        return "none yet (docs/how-to/back-up-and-restore.md)"
+        return "none yet: see keystead backup setup --help (docs/how-to/back-up-and-restore.md)"
     summary = f"{format_elapsed(backup.taken, now)} ago, unencrypted"
     if backup.encrypted:
         summary = f"encrypted, {backup.proof} {format_elapsed(backup.taken, now)} ago"

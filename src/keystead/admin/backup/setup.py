@@ -1,5 +1,6 @@
 """``keystead backup setup``, ``now`` and ``recipient``: the commands that direct the automatic backups."""
 
+import asyncio
 import socket
 import time
 from contextlib import chdir
@@ -15,14 +16,19 @@ from keystead.admin.backup import recovery_keys as keys_file
 from keystead.admin.backup.recovery_keys import WriterKeys
 from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
 from keystead.core.domain.backup_secrets import list_recovery_members
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError
 from keystead.host import service_names
-from keystead.host.data_directory import DOMAIN_DIRECTORY, OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY, DataDirectory
+from keystead.host.data_directory import (
+    OBJECT_STORE_DIRECTORY,
+    REGIONS_DIRECTORY,
+    DataDirectory,
+    locate_repository,
+)
 from keystead.host.service_user import act_as_owner
-from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
-from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
@@ -123,11 +129,22 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
 def require_encrypted_backups(data: Path) -> None:
     """Raise OperatorError unless the directory has an installation that may write encrypted backups."""
     create.require_installation(data)
-    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
+    if asyncio.run(_read_format_level(data)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
         raise ForbiddenError(
             "encrypted backups are unavailable until the upgrade is finished",
             format_command("upgrade", "finish", data=data),
         )
+
+
+async def _read_format_level(data: Path) -> int:
+    # Only the database has the level wherever this command runs. A backup job has no coordinator to write it to a file.
+    try:
+        async with open_database_context(locate_repository(data)) as database:
+            return await SqlDataFormatLevelRepository(database).read_data_format_level()
+    except RepositoryError as error:
+        raise UnreachableError(
+            f"cannot read the database: {error}", "check its permissions, and keystead status"
+        ) from None
 
 
 def require_policy(data: Path) -> BackupPolicy:

@@ -5,7 +5,7 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.backup.continuous_files import read_state_file
+from keystead.admin.backup.continuous_files import read_policy, read_state_file
 from keystead.admin.backup.create import copy_repository, list_held_domain_keys
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.status.next_steps import Problem
@@ -45,11 +45,14 @@ def find_obstacle(plan: RecoveryPlan, data: Path) -> Problem | None:
 def _suggest_restore(data: Path) -> str:
     try:
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
+        is_automatic = read_policy(data) is not None
     except PermissionError:
         return "run this command as root to see how to restore them"
     if settings is None:
         return "start all hosts and recover on one that has these domain keys, or restore the newest full backup"
     words = ["restore", "BACKUP", "--changes-from", settings.target]
+    if is_automatic:
+        words = ["restore", "--from", settings.target, "--recovery-key", "recovery.key"]
     if settings.s3 is not None:
         words += ["--s3-settings", "FILE"]
     place = "in a new directory"

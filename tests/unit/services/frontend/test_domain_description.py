@@ -170,13 +170,13 @@ def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, r
                 number=1, cause=RotationCause.AGE, begun=0, old=(domain.state.newest_key_id,), paused=True
             )
             await SqlRotationRepository(stored).begin(rotation)
-            backup = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, 5000, 1, ?)"
+            backup = "INSERT INTO backups (id, taken, version, domain_keys, proof) VALUES (?, 5000, 1, ?, 'proved')"
             await stored.write(lambda transaction: transaction.execute(backup, (b"b" * 16, b"a key long gone.")))
             return await fetch_description(domain, SqlDomainStatusReader(stored))
 
     answer = asyncio.run(scenario())
     assert answer["Versions"][0]["Change"] == "unknown"
-    assert answer["LastBackup"] == {"TakenDate": 5, "IsRestorable": False}
+    assert answer["LastBackup"] == {"TakenDate": 5, "IsRestorable": False, "TestResult": "PROVED", "TestedDate": 5}
     rotation = answer["Rotation"]
     assert (rotation["Stage"], rotation["Cause"], rotation["IsPaused"]) == ("PLANNED", "AGE", True)
     assert rotation["Obstacles"] == ["all keys must be rewrapped, and the old domain keys retired"]

@@ -186,19 +186,14 @@ function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBacku
             : ["Hosts", 1, "no other host has joined"],
         LastBackup
             ? ["Last backup", capitalize(formatRelativeTime(LastBackup.TakenDate)), describeRestorability(LastBackup)]
-            : ["Last backup", "None", code(formatBackupCommand(Members))],
+            : ["Last backup", "None", code("keystead backup setup")],
     ];
 }
 
-function formatBackupCommand(members) {
-    const command = "keystead backup --to FILE";
-    // Without a recovery member, a backup that lacks the root secrets opens no key.
-    return members.some((entry) => entry.Role === "RECOVERY") ? command : `${command} --with-root-slots`;
-}
-
-function describeRestorability({ IsRestorable }) {
+function describeRestorability({ IsRestorable, TestResult, TestedDate }) {
+    if (TestResult && IsRestorable) return `last ${TestResult.toLowerCase()} ${formatRelativeTime(TestedDate)}`;
     if (IsRestorable === undefined) return "its domain keys are unknown";
-    return IsRestorable ? "its domain keys still exist" : "cannot be restored";
+    return IsRestorable ? "unencrypted, and never proved" : "cannot be restored";
 }
 
 function* renderAlerts({ Versions, Members, Hosts, LastBackup, Warnings }) {
@@ -240,7 +235,9 @@ function* renderAlerts({ Versions, Members, Hosts, LastBackup, Warnings }) {
         yield notice(
             "bad",
             "The last backup cannot be restored",
-            "A domain key that it needs has been dropped. Take a new backup.",
+            "A domain key that it needs has been dropped. Have backups taken automatically with ",
+            code("keystead backup setup"),
+            ".",
         );
     for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capitalize(warning)}.`);
 }

@@ -532,6 +532,9 @@ class BackupOfDomain(Shape, frozen=True, kw_only=True):
     taken_date: Timestamp
     is_restorable: bool | None = None
     """Whether the domain still has the domain keys that the backup needs; absent if they are unknown."""
+    test_result: str | None = None
+    """PROVED or CHECKED, for the last encrypted backup that passed its test; absent if there is none."""
+    tested_date: Timestamp | None = None
 
 
 class DescribeDomainResponse(Shape, frozen=True, kw_only=True):

@@ -61,6 +61,7 @@ class DescribeDomainStage:
         )  # first, because these can take a second
         state, progress = self._domain.state, self._progress
         backup = await progress.read_last_backup()
+        test = None if backup is None else await progress.read_last_backup_test()
         return extension.DescribeDomainResponse(
             domain_id=state.domain.hex(),
             domain_version=state.version,
@@ -73,7 +74,7 @@ class DescribeDomainStage:
                 for version in await progress.list_versions(domain_description.MAX_LISTED_VERSIONS)
             ],
             rotation=rotation,
-            last_backup=None if backup is None else domain_description.describe_backup(*backup, state),
+            last_backup=None if backup is None else domain_description.describe_backup(*backup, state, test),
             warnings=list(list_state_warnings(state)),
         )
 

@@ -79,7 +79,7 @@ class EncryptedStateFile:
             raise OperatorError(
                 "the module's state file exists, but the root secret that decrypts it is missing",
                 "keep the module's directory, which may have the only copy of the domain keys. Put back the root "
-                "secret that it had when this file was written, or restore a backup taken with --with-root-slots. "
+                "secret that it had when this file was written, or restore a backup that has root secrets. "
                 'See "If a root secret is missing" in docs/how-to/back-up-and-restore.md',
             )
         self._root = root
