@@ -229,7 +229,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     """When it was begun, and which domain keys it needs: it drops none of these."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
-        database.execute("INSERT INTO backups VALUES (x'01', ?, 0, ?, 0)", (manifest.taken + 2, b"a" * 16 + b"b" * 16))
+        database.execute("INSERT INTO backups VALUES (x'01', ?, 0, ?, 0, NULL, NULL)", (manifest.taken + 2, b"a" * 16 + b"b" * 16))
         database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL, 0)", (manifest.taken + 2,))
 
     async def known_needs() -> None:

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.backup.advice import format_setup_command
 from keystead.admin.backup.continuous_files import read_failure_reason, read_foreign_origin
 from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
@@ -98,12 +99,12 @@ def find_continuous_backup_warnings(data: Path) -> list[str]:
     with suppress(OSError):
         was_enabled = (directory / state_files.REPLAY_START_POSITION_FILE).exists()
         if was_enabled and not (directory / state_files.SETTINGS_FILE).exists():
-            return [f"continuous backup is off since this host was restored: {_format_enable_command(data)}"]
+            return [f"continuous backup is off since this host was restored: {format_setup_command(data)}"]
     return []
 
 
 def _format_enable_command(data: Path) -> str:
-    return format_command("backup", "setup", "--to", "TARGET", "--recovery-key", "recovery.key", data=data)
+    return format_command("backup", "continuous", "--to", "TARGET", data=data)
 
 
 def _format_lag(report: ContinuousBackupReport) -> str:
