@@ -146,7 +146,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: There is no backup, or the last one lacks root secrets or needs a domain key that has been dropped.
-          next_step: Take one with "keystead backup --to FILE --with-root-slots". If the alert stays, follow "keystead status". For other ways, see docs/how-to/back-up-and-restore.md.
+          next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md). If the alert stays, follow "keystead status".
+
+      - alert: KeysteadBackupNotProved
+        expr: time() - max by (result) (keystead_backup_tested_timestamp_seconds) > 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: The last backup that was {{ $labels.result }} is {{ $value | humanizeDuration }} old.
+          next_step: Follow "keystead status", or read the log of the backup job (docs/how-to/back-up-and-restore.md).
+
+      - alert: KeysteadFullBackupFailing
+        expr: keystead_full_backup_failing == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The last full backup of {{ $labels.instance }} was not stored, failed its test, or is damaged.
+          next_step: Follow "keystead status" on that host (docs/how-to/back-up-and-restore.md).
 
       - alert: KeysteadContinuousBackupBehind
         expr: keystead_continuous_backup_lag_seconds > 60

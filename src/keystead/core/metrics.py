@@ -193,6 +193,12 @@ BACKUP_RESTORABLE_METRIC: Final = _define_coordinator_metric(
     "keystead_backup_restorable",
     "1 if the last backup needs no dropped domain key, and its own root secrets, a recovery member or an HSM open it",
 )
+BACKUP_TEST_TIME_METRIC: Final = _define_coordinator_metric(
+    "gauge",
+    "keystead_backup_tested_timestamp_seconds",
+    "Time of the last encrypted backup that passed its test, as Unix time, by result: proved or checked",
+    "result",
+)
 LOST_DATABASE_WRITES_METRIC: Final = _define_metric(
     "coordinator",
     "gauge",
@@ -221,6 +227,9 @@ CONTINUOUS_BACKUP_FAILING_METRIC: Final = _define_backup_metric(
 FULL_BACKUP_NEEDED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_needs_full_backup",
     "1 while this host's last full backup plus the backup target cannot restore the current state",
+)
+FULL_BACKUP_FAILING_METRIC: Final = _define_backup_metric(
+    "keystead_full_backup_failing", "1 if the last automatic full backup was not stored, failed its test, or is damaged"
 )
 HOST_ROLLBACK_DETECTED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",

@@ -229,7 +229,9 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     """When it was begun, and which domain keys it needs: it drops none of these."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
-        database.execute("INSERT INTO backups VALUES (x'01', ?, 0, ?, 0, NULL, NULL)", (manifest.taken + 2, b"a" * 16 + b"b" * 16))
+        database.execute(
+            "INSERT INTO backups VALUES (x'01', ?, 0, ?, 0, NULL, NULL)", (manifest.taken + 2, b"a" * 16 + b"b" * 16)
+        )
         database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL, 0)", (manifest.taken + 2,))
 
     async def known_needs() -> None:
@@ -247,7 +249,8 @@ def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: P
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
         for table in ("writers", "leases", "registers", "journal_pending", "journal", "lost_changes"):
             database.execute(f"DROP TABLE {table}")
-        database.execute("ALTER TABLE backups DROP COLUMN has_root_secrets")
+        for column in ("permits_drop", "proof", "has_root_secrets"):
+            database.execute(f"ALTER TABLE backups DROP COLUMN {column}")
         database.execute("ALTER TABLE backups DROP COLUMN domain_keys")
         database.execute("UPDATE alembic_version SET version_num = '0006'")
     create_backup(data, tmp_path / "keystead.backup", root_slots=False)

@@ -21,4 +21,4 @@ def test_the_backup_that_was_recorded_last_is_the_last_whatever_its_time(reposit
             await database.write(record)
             return await backups.read_last_backup_content(database)
 
-    assert asyncio.run(main()) == BackupContent(1, recorded)
+    assert asyncio.run(main()) == backups.BackupContent(1, recorded)

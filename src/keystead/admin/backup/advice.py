@@ -58,14 +58,19 @@ def format_setup_command(data: Path) -> str:
     return format_command(*words, data=data)
 
 
-def suggest_automatic_backups(data: Path) -> None:
-    """Print the way to encrypted backups, unless this host already takes them."""
-    if read_policy(data) is not None:
-        return
-    step = format_setup_command(data)
+def suggest_proved_backup(data: Path) -> str:
+    """Return the next step towards a backup that is encrypted and tested."""
+    with suppress(OSError):
+        if read_policy(data) is not None:
+            return format_command("backup", "now", data=data)
     if production.find_configuration_directory(data) is not None and not systemd_units.are_units_installed():
-        step = "see keystead backup keygen --help"
-    print_message(f"for backups that are encrypted and tested: {step}")
+        return "see keystead backup keygen --help"
+    return format_setup_command(data)
+
+
+def suggest_automatic_backups(data: Path) -> None:
+    """Print the way to encrypted backups."""
+    print_message(f"for a backup that is encrypted and tested: {suggest_proved_backup(data)}")
 
 
 def describe_missing_root_secrets(state: DomainState, backup_version: int) -> str:

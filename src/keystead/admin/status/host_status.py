@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin.backup import continuous_status, full_status
+from keystead.admin.backup import automatic_status, continuous_status, full_status
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
@@ -112,6 +112,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The servers of the built-in PostgreSQL cluster, if the hosts use it."""
     continuous_backup: continuous_status.ContinuousBackupReport | None = None
     """None if this host has no continuous backup, or if its coordinator does not respond."""
+    automatic_backup: automatic_status.AutomaticBackupReport | None = None
+    """None if this host takes no backups by itself, or if this user may not read their state."""
     emergency_mode_until: str = ""
     """When this host's emergency mode expires; empty if it is off."""
     missing: list[readiness.MissingItem] = []
@@ -162,6 +164,9 @@ async def _collect_status(data: Path) -> StatusReport:
     running = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
     unit_problems, unwatched = await service_checks.check_systemd_services() if components or domain else ([], [])
     continuous_backup = await _read_continuous_backup_status()
+    automatic, automatic_problems, automatic_warnings = automatic_status.check_automatic_backups(
+        Path.cwd(), continuous_backup
+    )
     return StatusReport(
         healthy=bool(components)
         and all(works for name, works in components.items() if name != "primary")
@@ -183,12 +188,13 @@ async def _collect_status(data: Path) -> StatusReport:
             *key_problems,
             *next_steps.find_rotation_problems(None if domain is None else await _query_rotation_status(), data),
             *continuous_status.find_continuous_backup_problems(continuous_backup, Path.cwd(), backup_command),
+            *automatic_problems,
         ],
         warnings=[
             *_find_domain_warnings(),
             *unwatched,
             *database_servers.list_warnings(servers),
-            *backup_warnings,
+            *(backup_warnings if automatic is None else automatic_warnings),
             *continuous_status.find_continuous_backup_warnings(Path.cwd()),
             *_find_object_store_warnings(),
             *await _collect_service_warnings(),
@@ -203,10 +209,20 @@ async def _collect_status(data: Path) -> StatusReport:
         backup=backup,
         database_servers=servers,
         continuous_backup=continuous_backup,
-        missing=readiness.list_missing_items(Path.cwd(), endpoint, has_proved_backup=False),
+        automatic_backup=automatic,
+        missing=readiness.list_missing_items(
+            Path.cwd(), endpoint, has_proved_backup=_has_proved_backup(automatic, backup)
+        ),
         declared_disk_encryption=read_setup_record(Path()).disk_encryption,
         emergency_mode_until=emergency_mode_until,
     )
+
+
+def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None, last: BackupReport | None) -> bool:
+    """Whether a backup has passed its test. One that needs a recovery member or an HSM can only be checked."""
+    if automatic is not None:
+        return automatic.restorable
+    return last is not None and last.encrypted and bool(last.restorable and last.has_root_secrets)
 
 
 async def _query_domain_status() -> DomainStatus | None:
@@ -558,9 +574,7 @@ def _print_status(report: StatusReport, data: Path) -> None:
     if report.database:
         console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
     console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
-    backup = full_status.describe_backup(report.backup, HostClock().now())
-    continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
-    console.print(f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else backup}{continuous}")
+    _print_backups(report)
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not respond")
         _print_advice(report)
@@ -582,6 +596,17 @@ def _print_status(report: StatusReport, data: Path) -> None:
         table.add_row(module.name, module.id[:16], module.state, version, module.trouble)
     console.print(table)
     _print_advice(report)
+
+
+def _print_backups(report: StatusReport) -> None:
+    console = create_console()
+    backup = full_status.describe_backup(report.backup, HostClock().now())
+    if report.automatic_backup is not None:
+        backup = automatic_status.describe_automatic_backups(report.automatic_backup, HostClock().now())
+    continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
+    console.print(f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else backup}{continuous}")
+    if report.automatic_backup is not None:
+        console.print(f"           {automatic_status.describe_recipients(report.automatic_backup)}")
 
 
 def _print_advice(report: StatusReport) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.advice import suggest_proved_backup
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import disk_encryption, existing_host, operator_keys
 from keystead.errors import OperatorError
@@ -39,7 +39,7 @@ def list_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
         missing.append(MissingItem("disk-encryption", exposure, disk_encryption.suggest_encryption(root)))
     if not has_proved_backup:
         what = "no backup has been proved to restore, so the keys can be lost with this host"
-        missing.append(MissingItem("backup", what, format_backup_command(data)))
+        missing.append(MissingItem("backup", what, suggest_proved_backup(data)))
     has_archiver = (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists()
     if not has_archiver and not existing_host.is_in_containers(root):  # which have no archiver
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"

@@ -15,7 +15,7 @@ from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAlarmResponse
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import ModuleId
-from keystead.persistence.backups import read_last_backup_content
+from keystead.persistence.backups import read_last_backup_content, read_last_test
 from keystead.persistence.database import Database
 from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.rotations import read_last_backup
@@ -206,6 +206,7 @@ async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> l
     try:
         taken, needed = await read_last_backup(database) or (0, None)
         content = await read_last_backup_content(database)
+        tests = filter(None, [await read_last_test(database)])
     except RepositoryError:
         return []
     state = ledger.installed[0]
@@ -217,6 +218,7 @@ async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> l
     return [
         metrics.LAST_BACKUP_TIME_METRIC.sample(taken / 1000),
         metrics.BACKUP_RESTORABLE_METRIC.sample(is_restorable),
+        *(metrics.BACKUP_TEST_TIME_METRIC.sample(tested / 1000, proof.value) for proof, tested in tests),
     ]
 
 
