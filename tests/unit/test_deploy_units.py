@@ -40,7 +40,8 @@ ROOT = Path(__file__).parents[2]
 UNIT_DIRECTORY = ROOT / "deploy" / "systemd"
 SERVER = UNIT_DIRECTORY / "keystead-database-server.service"
 """It runs Patroni and PostgreSQL, and no role."""
-SERVICES = sorted(set(UNIT_DIRECTORY.glob("*.service")) - {SERVER})
+BACKUP_WRITER = UNIT_DIRECTORY / "keystead-backup.service"
+SERVICES = sorted(set(UNIT_DIRECTORY.glob("*.service")) - {SERVER, BACKUP_WRITER})
 SAMPLES = sorted((UNIT_DIRECTORY / "configuration").glob("*.toml"))
 KINDS: dict[str, type[msgspec.Struct]] = {
     "module": ModuleConfiguration,
@@ -397,3 +398,13 @@ def test_the_key_store_service_may_have_its_threads() -> None:
     """Of many hosts of proxies, each under load: one thread too many, and no key store is served."""
     (most,) = parse(UNIT_DIRECTORY / "keystead-keystores.service")["Service"]["TasksMax"]
     assert int(most) >= 16 * MAX_CONCURRENT_REQUESTS_PER_HOST
+
+
+def test_the_backup_writer_has_no_network_and_writes_only_its_two_directories() -> None:
+    service = parse(BACKUP_WRITER)["Service"]
+    assert (service["PrivateNetwork"], service["RestrictAddressFamilies"]) == (["yes"], ["AF_UNIX"])
+    assert service["ProtectSystem"] == ["strict"]
+    assert [Path(path).name for path in " ".join(service["ReadWritePaths"]).split()] == [
+        "backup-writer",
+        "full-backups",
+    ]

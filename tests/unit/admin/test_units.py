@@ -29,7 +29,7 @@ def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], t
     """And get their users and folders."""
     systemd_units.install_units()
     for path in set((tmp_path / "units").glob("*.service")) - {tmp_path / "units" / "keystead-database-server.service"}:
-        assert f"\nExecStart={sys.prefix}/bin/keystead serve " in path.read_text()
+        assert f"\nExecStart={sys.prefix}/bin/keystead " in path.read_text()
     assert (tmp_path / "units" / "keystead.target").exists()
     assert host == [
         ("systemd-sysusers", str(tmp_path / "keystead.sysusers.conf")),

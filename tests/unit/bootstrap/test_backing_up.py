@@ -232,7 +232,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
         database.execute(
             "INSERT INTO backups VALUES (x'01', ?, 0, ?, 0, NULL, NULL)", (manifest.taken + 2, b"a" * 16 + b"b" * 16)
         )
-        database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL, 0)", (manifest.taken + 2,))
+        database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL, 0, NULL, NULL)", (manifest.taken + 2,))
 
     async def known_needs() -> None:
         async with open_database_context(str(data / "repository.sqlite")) as database:
@@ -247,7 +247,15 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
 def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: Path) -> None:
     """The former version may run still; what the backup needs is not noted then."""
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
-        for table in ("writers", "leases", "registers", "journal_pending", "journal", "lost_changes"):
+        for table in (
+            "writers",
+            "leases",
+            "registers",
+            "journal_pending",
+            "journal",
+            "lost_changes",
+            "rolled_back_keys",
+        ):
             database.execute(f"DROP TABLE {table}")
         for column in ("permits_drop", "proof", "has_root_secrets"):
             database.execute(f"ALTER TABLE backups DROP COLUMN {column}")

@@ -180,6 +180,15 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "audit verify": (("--trail", "nowhere"), ExitStatus.NOT_FOUND),
     "backup": ((), ExitStatus.USAGE),
     "backup continuous": (("--off", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "backup setup": (("--to", ".", "--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "backup now": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "backup list": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "backup write": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "backup drill": (("--from", ".", "--recovery-key", "none.key"), ExitStatus.NOT_FOUND),
+    "backup keygen": (("--recovery-key", "key", "--output", "key"), ExitStatus.REFUSED),
+    "backup recipient add": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "backup recipient replace": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "backup recipient remove": (("0", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup verify": (("none.backup",), ExitStatus.NOT_FOUND),
 }
 """One failing call of each command without a service, and its exit status."""
