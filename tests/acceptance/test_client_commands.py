@@ -86,12 +86,12 @@ def type_at_next_prompt(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
 
 
 def encrypt(client, name: str, plaintext: bytes) -> bytes:
-    keys = messages.DataKeyProvider(client, f"alias/{name}", {"app": "pay"})
+    keys = messages.DataKeyProvider(client, [f"alias/{name}"], {"app": "pay"})
     return b"".join(messages.encrypt_stream(io.BytesIO(plaintext), keys))
 
 
 def decrypt(client, message: bytes) -> bytes:
-    return b"".join(messages.decrypt_stream(io.BytesIO(message), messages.DataKeyProvider(client, None, {})))
+    return b"".join(messages.decrypt_stream(io.BytesIO(message), messages.DataKeyProvider(client, (), {})))
 
 
 def test_a_key_is_created_shown_rotated_disabled_and_enabled(shell: Shell, client) -> None:
@@ -281,3 +281,29 @@ def test_a_terminal_gets_text_but_no_control_characters(shell: Shell, client, na
     finally:
         os.close(screen)
         os.close(terminal)
+
+
+def test_each_of_several_keys_decrypts_and_a_failing_one_leaves_no_file(shell: Shell, client, name: str) -> None:
+    client.request("Keystead.CreateKey", KeyId=f"{name}-2")
+    Path("plain").write_text("hello")
+    both = ("--key", name, "--key", f"{name}-2")
+    assert len(shell.read_json("encrypt", *both, "--key", name, "plain", "-o", "sealed")["keys"]) == 2
+    for key in (name, f"{name}-2"):
+        assert shell.run("decrypt", "--key", key, "sealed") == "hello"
+    shell.run("key", "disable", name)
+    assert shell.run("decrypt", "sealed") == shell.run("decrypt", *both, "sealed") == "hello"
+    assert "Disabled" in shell.run("encrypt", *both[2:], *both[:2], "plain", "-o", "none", status=ExitStatus.REFUSED)
+    shell.run("encrypt", *(f"--key={number}" for number in range(33)), "plain", "-o", "none", status=ExitStatus.USAGE)
+    assert not Path("none").exists()
+
+
+def test_an_output_that_the_shell_has_opened_is_never_replaced_or_read(shell: Shell, client, name: str) -> None:
+    Path("sealed").write_bytes(encrypt(client, name, b"hello\n"))
+    Path("log").write_text("before\n")
+    with Path("log").open("a") as log:
+        subprocess.run([*PROGRAM, "decrypt", "sealed", "-o", "/dev/stdout", "--force"], stdout=log, check=True)
+        shell.run("decrypt", "sealed", "-o", f"/dev/fd/{log.fileno()}", "--force")
+        shell.run("encrypt", "-k", name, "log", "-o", f"/dev/fd/{log.fileno()}", status=ExitStatus.USAGE)
+    assert Path("log").read_text() == "before\nhello\nhello\n"
+    shell.run("decrypt", "sealed", "-o", "missing/", status=ExitStatus.USAGE)
+    assert not Path("missing").exists()

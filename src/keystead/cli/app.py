@@ -35,7 +35,14 @@ from keystead.cli import (
     upgrade,
 )
 from keystead.cli.ignored_options import warn_about_ignored_options
-from keystead.cli.options import ClientDataOption, DataOption, JsonOption, ProfileOption, RegionOption
+from keystead.cli.options import (
+    ClientDataOption,
+    DataOption,
+    JsonOption,
+    ProfileOption,
+    RegionOption,
+    is_data_directory_named,
+)
 from keystead.errors import OperatorError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
@@ -99,10 +106,15 @@ host.app.add_typer(host_emergency.app)
 
 
 @app.command("env")
-def print_environment(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def print_environment(
+    context: typer.Context, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+) -> None:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
     from keystead.admin.provision.up import show_environment
+    from keystead.host.endpoint import is_development_data_directory, require_started_by_this_user
 
+    if not is_data_directory_named(context) and is_development_data_directory(data):
+        require_started_by_this_user(data)
     raise typer.Exit(show_environment(data, as_json=as_json))
 
 

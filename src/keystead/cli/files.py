@@ -16,7 +16,12 @@ ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite the output
 def encrypt(  # noqa: PLR0913, options of a command
     source: SourceArgument = "-",
     *,
-    key: Annotated[str, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")],
+    key: Annotated[
+        list[str],
+        typer.Option(
+            "--key", "-k", metavar="KEY", help="Name, ID or ARN of the key. If repeated, each key can decrypt."
+        ),
+    ],
     output: OutputOption = "-",
     context: Annotated[
         list[str] | None,
@@ -35,7 +40,7 @@ def encrypt(  # noqa: PLR0913, options of a command
     from keystead.client.files import FileOptions, encrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
-    options = FileOptions(source=source, output=output, key=key, context=pairs, force=force, as_json=as_json)
+    options = FileOptions(source=source, output=output, keys=key, context=pairs, force=force, as_json=as_json)
     raise typer.Exit(encrypt_file(ConnectionOptions(profile, region, data), options))
 
 
@@ -43,12 +48,12 @@ def decrypt(  # noqa: PLR0913, options of a command
     source: SourceArgument = "-",
     *,
     key: Annotated[
-        str | None,
+        list[str] | None,
         typer.Option(
             "--key",
             "-k",
             metavar="KEY",
-            help="Fail unless the input was encrypted with this key (name, ID or ARN).",
+            help="Fail unless the input was encrypted with this key (name, ID or ARN). Repeat it to accept several.",
             show_default="any key that you may use",
         ),
     ] = None,
@@ -70,5 +75,5 @@ def decrypt(  # noqa: PLR0913, options of a command
     from keystead.client.files import FileOptions, decrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
-    options = FileOptions(source=source, output=output, key=key, context=pairs, force=force, as_json=as_json)
+    options = FileOptions(source=source, output=output, keys=key or (), context=pairs, force=force, as_json=as_json)
     raise typer.Exit(decrypt_file(ConnectionOptions(profile, region, data), options))

@@ -14,10 +14,15 @@ from keystead.host.state_volume import require_state_volume
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
 
 
+def is_data_directory_named(context: typer.Context) -> bool:
+    """Return whether the user chose the data directory, with ``--data`` or an environment variable."""
+    source = context.get_parameter_source("data")
+    return source is None or source.name != "DEFAULT"
+
+
 def _resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """Fall back to the production data directory if none was specified and the default one does not exist."""
-    source = context.get_parameter_source("data")
-    is_explicit = source is None or source.name != "DEFAULT"
+    is_explicit = is_data_directory_named(context)
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
     exists = os.path.exists(data)  # noqa: PTH110
     if data == STATE_DIRECTORY or not (is_explicit or exists):

@@ -49,7 +49,10 @@ _ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], st
         "use keystead key enable, or keystead key reinstate if it is suspended",
     ),
     "KMSInvalidStateException": _ERROR_AND_HINT_FOR_INVALID_KEY_STATE,
-    "InvalidKeyUsageException": (errors.ForbiddenError, "use a key with the spec SYMMETRIC_DEFAULT"),
+    "InvalidKeyUsageException": (
+        errors.ForbiddenError,
+        "use a key with the spec SYMMETRIC_DEFAULT to encrypt, and one with the usage SIGN_VERIFY to sign",
+    ),
     "UnsupportedOperationException": (errors.ForbiddenError, "see the key's spec and origin with keystead key show"),
     "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
     "MalformedPolicyDocumentException": (errors.ForbiddenError, "correct the policy"),
@@ -108,7 +111,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
         credentials, version = profile.credentials, profile.choose_signature_version()
     else:
         local, root = _read_local_root_credentials(profile, options, SETUP_ADVICE)
-        url, region = local.url, options.region or local.region
+        url, region = local.url, options.region or profile.environment_region or local.region
         credentials, version = Credentials(root.access_key_id, root.secret_access_key), "v4"
     return KmsClient(
         url, region, credentials, signature_version=version, ca_bundle=profile.ca_bundle, user_agent=user_agent
@@ -144,6 +147,10 @@ def _read_local_root_credentials(
     data = choose_data_directory(options)
     if profile.is_named:
         raise errors.NotFoundError("the chosen profile has no AWS credentials", advice)
+    if profile.unusable_credential_setting:
+        raise errors.NotFoundError(
+            f"{profile.unusable_credential_setting} is set, but provides no credentials for Keystead", advice
+        )
     if not endpoint.is_development_data_directory(data):
         raise errors.NotFoundError(
             f"there are no AWS credentials, and 'keystead up' has not run in {data}",
@@ -151,6 +158,8 @@ def _read_local_root_credentials(
         )
     # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
     require_own_directory(data)
+    if options.data is None and not os.environ.get("KEYSTEAD_DATA"):
+        endpoint.require_started_by_this_user(data)
     local, root = endpoint.read_endpoint_file(data), endpoint.read_credentials(data)
     if profile.endpoint not in {None, local.url}:
         raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {profile.endpoint}", advice)

@@ -5,12 +5,13 @@ The library implements the format and all cryptography. This module only supplie
 
 import io
 from base64 import b64decode
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, Final, Protocol, Self
 
 from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
 from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
-from aws_encryption_sdk.structures import DataKey, MasterKeyInfo
+from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
 from keystead.client.kms_client import KmsClient
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
@@ -19,7 +20,7 @@ _FRAME_BYTES: Final = 256 * 1024
 """Frame size. The library's default of 4 KiB is several times slower. With 2^32 frames, a message holds 1 PiB."""
 _MAX_FRAME_BYTES: Final = 64 * 1024 * 1024
 """A frame is held in memory, and its size comes from a header that anyone can write."""
-_MAX_DATA_KEYS: Final = 32
+MAX_DATA_KEYS: Final = 32
 """Each encrypted data key in a header can cost one request."""
 _MISSING_KEY_REASON: Final = "the resource does not exist in this Region"
 
@@ -29,6 +30,25 @@ class ByteReader(Protocol):
 
     def read(self, size: int, /) -> bytes:
         """Return up to ``size`` bytes. An empty result means the end of the input."""
+
+
+class _FurtherKey:
+    """A key that gets a copy of the data key which another key has generated."""
+
+    def __init__(self, client: KmsClient, key: str) -> None:
+        self._client = client
+        self.key_provider = key
+        """The library logs this attribute."""
+        self.key_arn = ""
+
+    def encrypt_data_key(self, data_key: Any, encryption_context: Mapping[str, str], **_: object) -> Any:  # noqa: ANN401
+        """Return the data key encrypted with this key; raises ServiceError."""
+        response = self._client.request(
+            "Encrypt", KeyId=self.key_provider, Plaintext=data_key.data_key, EncryptionContext=encryption_context
+        )
+        self.key_arn = response["KeyId"]
+        key = MasterKeyInfo(DataKeyProvider.provider_id, self.key_arn)
+        return EncryptedDataKey(key, b64decode(response["CiphertextBlob"]))
 
 
 class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library has no types
@@ -45,22 +65,26 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         provider: Self = super().__new__(cls)
         return provider
 
-    def __init__(self, client: KmsClient, key: str | None, context: Mapping[str, str]) -> None:
-        """Use this key, or for None whichever key a message names. A message must have all pairs of ``context``."""
-        self._client, self._key = client, key
+    def __init__(self, client: KmsClient, keys: Sequence[str], context: Mapping[str, str]) -> None:
+        """Encrypt to all of ``keys``, and decrypt with one of them, or with any key if there are none.
+
+        A message must have all pairs of ``context``.
+        """
+        self._client, self._keys = client, keys
+        self.further_keys = [_FurtherKey(client, key) for key in keys[1:]]
         self.context = context
         self.key_arn = ""
-        """The key that was used."""
+        """The key that generated or decrypted the data key."""
 
-    def master_keys_for_encryption(self, **_: object) -> tuple[Self, list[Self]]:
-        """Return this object as the only master key."""
-        return self, [self]
+    def master_keys_for_encryption(self, **_: object) -> tuple[Self, list[object]]:
+        """Return the master key that generates the data key, and all master keys."""
+        return self, [self, *self.further_keys]
 
     def generate_data_key(self, algorithm: Any, encryption_context: Mapping[str, str]) -> Any:  # noqa: ANN401
         """Return a new data key; raises ServiceError."""
         response = self._client.request(
             "GenerateDataKey",
-            KeyId=self._key,
+            KeyId=self._keys[0],
             NumberOfBytes=algorithm.kdf_input_len,
             EncryptionContext=encryption_context,
         )
@@ -79,13 +103,13 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                     f"the input was not encrypted with the context {name}={value}", "check the file and --context"
                 )
         failures: list[KeysteadError] = []
-        for entry in encrypted_data_keys:
+        for entry, key in product(encrypted_data_keys, self._keys or [None]):
             if entry.key_provider.provider_id != self.provider_id:
                 continue
             blob = entry.encrypted_data_key
             try:
                 response = self._client.request(
-                    "Decrypt", KeyId=self._key, CiphertextBlob=blob, EncryptionContext=encryption_context
+                    "Decrypt", KeyId=key, CiphertextBlob=blob, EncryptionContext=encryption_context
                 )
             except ServiceError as error:
                 failures.append(
@@ -93,15 +117,15 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                 )
             else:
                 return self._build_data_key(response, blob)
-        # Report "key not found" only if there is no other error, because a message can also name keys of other
-        # installations.
-        failures.sort(key=lambda failure: isinstance(failure, NotFoundError))
+        # Report "key not found" or "another key" only if there is no other error, because a message can also name
+        # keys of other installations, and keys that the user did not choose.
+        failures.sort(key=lambda failure: (isinstance(failure, NotFoundError), isinstance(failure, ForbiddenError)))
         raise failures[0] if failures else FormatError("it has no data key that a KMS key encrypts")
 
     def _convert_decrypt_error(self, error: ServiceError, arn: str) -> KeysteadError:
         if error.code == "IncorrectKeyException":
             return ForbiddenError(
-                f"the input was encrypted with {arn}, not with {self._key}", "check the file and --key"
+                f"the input was encrypted with {arn}, not with {' or '.join(self._keys)}", "check the file and --key"
             )
         # The service denies access to a missing key, so that nobody can probe for the keys of other accounts.
         is_missing = error.code == "AccessDeniedException" and _MISSING_KEY_REASON in (error.message or "")
@@ -166,7 +190,7 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
 
 def _read_stream(**options: object) -> Iterator[bytes]:
     sdk = EncryptionSDKClient(
-        commitment_policy=CommitmentPolicy.REQUIRE_ENCRYPT_REQUIRE_DECRYPT, max_encrypted_data_keys=_MAX_DATA_KEYS
+        commitment_policy=CommitmentPolicy.REQUIRE_ENCRYPT_REQUIRE_DECRYPT, max_encrypted_data_keys=MAX_DATA_KEYS
     )
     stream = sdk.stream(**options)
     try:

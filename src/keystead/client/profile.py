@@ -1,5 +1,6 @@
 """Reads the user's AWS configuration as the AWS CLI would, but never contacts AWS or a metadata service."""
 
+import os
 import re
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -19,6 +20,19 @@ _AWS_HOST_PATTERN: Final = re.compile(
     r"(^|\.)(kms|sts)(-fips)?\.([a-z0-9-]+\.)*(amazonaws\.(com|com\.cn|eu)|api\.aws|api\.amazonwebservices\.com\.cn)\.?$"
 )
 """Matches AWS KMS and AWS STS, but not other hosts at AWS, such as a load balancer in front of Keystead."""
+_CREDENTIAL_SETTINGS: Final = frozenset(
+    {
+        *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
+        *(
+            "AWS_WEB_IDENTITY_TOKEN_FILE",
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+        ),
+        *("aws_access_key_id", "aws_secret_access_key", "aws_session_token", "credential_process", "credential_source"),
+        *("role_arn", "source_profile", "web_identity_token_file", "sso_session", "sso_start_url", "login_session"),
+    }
+)
+"""The environment variables and profile settings that configure credentials."""
 _PLACEHOLDER_REGION: Final = "us-east-1"
 """Configured endpoints do not depend on the region, but botocore needs one to report them."""
 
@@ -44,7 +58,12 @@ class AwsProfile:
             raise NotFoundError(f"cannot use the AWS profile: {error}", SETUP_ADVICE) from None
         self.is_named: bool = session.profile is not None
         """Whether the user chose a profile, with an option or an environment variable."""
-        self.region: str | None = session.get_config_variable("region")
+        # botocore ignores AWS_REGION, which version 2 of the AWS CLI and the other SDKs prefer.
+        self.environment_region = os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION")
+        self.region: str | None = self.environment_region or session.get_scoped_config().get("region")
+        settings = _CREDENTIAL_SETTINGS & {*os.environ, *session.get_scoped_config()}
+        self.unusable_credential_setting = min(settings, default=None) if self.credentials is None else None
+        """A setting which shows that the user meant to configure credentials, such as a variable that is empty."""
         self.ca_bundle: str | None = session.get_config_variable("ca_bundle")
 
     def choose_signature_version(self) -> str:

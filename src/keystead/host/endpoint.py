@@ -22,6 +22,7 @@ from keystead.host.system import HostDisk
 T = TypeVar("T", bound=msgspec.Struct)
 
 _ENDPOINT_FILE: Final = "endpoint.json"
+_STAMP_FILE: Final = "endpoint.stamp"
 SHARED_USER_ISOLATION: Final = "one user (development)"
 """The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
 SEPARATE_USERS_ISOLATION: Final = "one user for each role"
@@ -58,7 +59,29 @@ class RootCredentials(msgspec.Struct, frozen=True):
 
 def write_endpoint_file(data: Path, endpoint: Endpoint) -> None:
     """Record the host's endpoints in its data directory."""
-    HostDisk(data / RUN_DIRECTORY).write(_ENDPOINT_FILE, msgspec.json.encode(endpoint))
+    disk = HostDisk(data / RUN_DIRECTORY)
+    disk.write(_ENDPOINT_FILE, msgspec.json.encode(endpoint))
+    if endpoint.isolation == SHARED_USER_ISOLATION:
+        disk.write(_STAMP_FILE, _compute_stamp(data))
+
+
+def require_started_by_this_user(data: Path) -> None:
+    """Raise ForbiddenError unless this user's ``keystead up`` has written the endpoint file in ``data``.
+
+    Call this before trusting a directory that the user did not name. One that came with a repository or an archive can
+    name a stranger's service, which would then know the data keys. Such a directory has the right owner and mode.
+    """
+    if HostDisk(data / RUN_DIRECTORY).read(_STAMP_FILE) != _compute_stamp(data):
+        raise ForbiddenError(
+            f"your 'keystead up' has not run in {data.absolute()}, so it may name someone else's service",
+            f"if the directory is yours, start or restart Keystead in it, or add --data {shlex.quote(str(data))}",
+        )
+
+
+def _compute_stamp(data: Path) -> bytes:
+    """Return a value that no copy of the endpoint file has, because programs can neither set nor predict it."""
+    status = (data / RUN_DIRECTORY / _ENDPOINT_FILE).stat()
+    return f"{os.geteuid()} {status.st_ino} {status.st_ctime_ns}\n".encode()
 
 
 def is_production_directory(data: Path) -> bool:

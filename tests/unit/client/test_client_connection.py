@@ -1,6 +1,7 @@
 """Which endpoint and credentials the client commands use, and that they never contact AWS or a metadata service."""
 
 import os
+import shutil
 import socket
 import threading
 import tomllib
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.cli.app import run_cli
 from keystead.client import connection
 from keystead.client.connection import ConnectionOptions, connect
 from keystead.errors import OperatorError
@@ -57,7 +59,6 @@ def mock(tmp_path, monkeypatch):
         "AWS_CONFIG_FILE": str(tmp_path / "config"),
         "BOTO_CONFIG": str(tmp_path / "boto"),
         "AWS_EC2_METADATA_SERVICE_ENDPOINT": f"{server.url}/instance/",
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI": f"{server.url}/container",
         "https_proxy": server.url,
     }
     monkeypatch.setattr(os, "environ", variables)
@@ -76,6 +77,8 @@ def mock(tmp_path, monkeypatch):
 
 def list_keys(mock, profile="", /, **options):
     """Send one request with these lines in the default profile."""
+    if "EcsContainer" in profile:
+        os.environ["AWS_CONTAINER_CREDENTIALS_FULL_URI"] = f"{mock.url}/container"
     Path("config").write_text(f"[default]\n{profile.format(url=mock.url)}")
     with connect(ConnectionOptions(**options)) as client:
         return client.request("ListKeys")
@@ -187,3 +190,41 @@ def test_no_role_is_assumed_without_tls(mock):
     profile = ROLE + REGION + CREDENTIALS + "source_profile = default\n" + ENDPOINTS
     with pytest.raises(OperatorError, match=r"http://sts\.invalid"):
         list_keys(mock, profile + "sts =\n  endpoint_url = http://sts.invalid\n")
+
+
+def test_a_copied_directory_is_used_only_if_the_user_names_it(mock, capsys):
+    Path("keystead-data").rename("original")
+    shutil.copytree("original", "keystead-data")
+    with pytest.raises(OperatorError, match="has not run in"):
+        list_keys(mock)
+    assert run_cli(["env"])
+    assert not capsys.readouterr().out
+    assert not mock.requests
+    list_keys(mock, data=Path("keystead-data"))
+    assert not run_cli(["env", "--data", "keystead-data"])
+
+
+@pytest.mark.parametrize(
+    ("variables", "profile"),
+    [
+        ({"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": ""}, ""),
+        ({"AWS_SECRET_ACCESS_KEY": "secret"}, ""),
+        ({"AWS_CONTAINER_CREDENTIALS_FULL_URI": "{url}/container"}, ""),
+        ({}, "aws_secret_access_key = secret\n"),
+    ],
+)
+def test_incomplete_credentials_never_fall_back_to_the_root_user(mock, variables, profile):
+    os.environ.update({name: value.format(url=mock.url) for name, value in variables.items()})
+    with pytest.raises(OperatorError, match="provides no credentials"):
+        list_keys(mock, profile)
+    assert not mock.requests
+
+
+@pytest.mark.parametrize("profile", [REGION, CREDENTIALS + REGION + ENDPOINTS])
+def test_the_region_is_resolved_as_the_aws_cli_does(mock, profile):
+    os.environ["AWS_DEFAULT_REGION"] = "eu-north-1"
+    list_keys(mock, profile)
+    os.environ["AWS_REGION"] = "eu-central-1"
+    list_keys(mock, profile)
+    list_keys(mock, profile, region="eu-south-1")
+    assert [signed.split("/")[2] for _, signed in mock.requests] == ["eu-north-1", "eu-central-1", "eu-south-1"]

@@ -1,0 +1,115 @@
+"""Opens the input and the output of a command that reads and writes files or pipes."""
+
+import os
+import re
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from keystead import errors
+from keystead.client.output_file import create_output_file
+
+STANDARD_STREAM_ARGUMENT: Final = "-"
+STDIN_DESCRIPTOR: Final = 0
+STDOUT_DESCRIPTOR: Final = 1
+_DESCRIPTOR_PATH_PATTERN: Final = re.compile(r"(?:/dev|/proc/self)/fd/([0-9]{1,9})")
+
+
+class CountingSource:
+    """Reads from a descriptor, and counts the bytes."""
+
+    def __init__(self, descriptor: int, name: str) -> None:
+        self.descriptor, self._name = descriptor, name
+        status = os.fstat(descriptor)
+        self.size = status.st_size if stat.S_ISREG(status.st_mode) else None
+        self.bytes_read = 0
+
+    def read(self, size: int, /) -> bytes:
+        """Return up to ``size`` bytes. Any read error is raised as NotFoundError, like a failure to open the input."""
+        try:
+            # A file object would return None for an empty non-blocking pipe, which the library takes for the end.
+            chunk = os.read(self.descriptor, size)
+        except OSError as error:
+            raise _build_read_error(self._name, error) from None
+        self.bytes_read += len(chunk)
+        return chunk
+
+
+@contextmanager
+def open_source(source: str) -> Iterator[CountingSource]:
+    """Yield the file with this name, or standard input; raises NotFoundError."""
+    try:
+        descriptor = (
+            os.dup(STDIN_DESCRIPTOR)
+            if source == STANDARD_STREAM_ARGUMENT
+            else os.open(source, os.O_RDONLY | getattr(os, "O_BINARY", 0))
+        )
+    except OSError as error:
+        raise _build_read_error(source, error) from None
+    try:
+        yield CountingSource(descriptor, source)
+    finally:
+        os.close(descriptor)
+
+
+def _build_read_error(source: str, error: OSError) -> errors.OperatorError:
+    return errors.NotFoundError(
+        f"cannot read {describe_source(source)}: {error.strerror}", "check the path and its permissions"
+    )
+
+
+def describe_source(source: str) -> str:
+    """Return the name of an input for messages."""
+    return "standard input" if source == STANDARD_STREAM_ARGUMENT else source
+
+
+def is_standard_output(output: str) -> bool:
+    """Return whether an output argument means standard output, under any name such as /dev/stdout."""
+    try:
+        is_same_file = os.path.samestat(Path(output).stat(), os.fstat(STDOUT_DESCRIPTOR))
+    except OSError:
+        is_same_file = False
+    return output == STANDARD_STREAM_ARGUMENT or (is_same_file and output != os.devnull)
+
+
+def is_stream(output: str) -> bool:
+    """Return whether the output is written in place: an open descriptor, a pipe, or a device such as /dev/null."""
+    return _find_descriptor(output) is not None or Path(output).is_fifo() or Path(output).is_char_device()
+
+
+def _find_descriptor(output: str) -> int | None:
+    """Return the descriptor that a shell has opened for this output, if there is one.
+
+    Replacing or reopening its file would destroy what the shell appends to.
+    """
+    if is_standard_output(output):
+        return STDOUT_DESCRIPTOR
+    match = _DESCRIPTOR_PATH_PATTERN.fullmatch(output.replace("/dev/stderr", "/dev/fd/2"))
+    return None if match is None else int(match[1])
+
+
+@contextmanager
+def open_output(output: str, source: CountingSource, *, force: bool) -> Iterator[BinaryIO]:
+    """Yield the output for data that is derived from ``source``; raises OperatorError."""
+    if not is_stream(output):
+        if output.endswith(("/", os.sep, "/.")):
+            raise errors.UsageError(f"{output} names a directory", "name a file with --output")
+        # A link is followed, as a shell would follow it.
+        path = Path(output).resolve() if force else Path(output)
+        advice = "choose another file with --output, or overwrite it with --force"
+        with create_output_file(path, overwrite=force, advice=advice) as file:
+            yield file
+        return
+    descriptor = _find_descriptor(output)
+    try:
+        with open(output if descriptor is None else os.dup(descriptor), "wb") as stream:  # noqa: PTH123
+            if source.size is not None and os.path.sameopenfile(source.descriptor, stream.fileno()):
+                raise errors.UsageError(
+                    "the input file is also the output, which the shell has emptied if you used >",
+                    "write to another file",
+                )
+            yield stream
+    except OSError as error:
+        raise errors.OperatorError(f"cannot write the output: {error.strerror}", "discard any partial output") from None
