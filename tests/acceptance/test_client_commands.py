@@ -98,7 +98,7 @@ def test_a_key_is_created_shown_rotated_disabled_and_enabled(shell: Shell, clien
     name = f"key-{uuid.uuid4().hex}"
     created = shell.read_json("key", "create", name, "--description", "\x1b[31m", "--tag", "team=red")
     assert (created["names"], created["tags"], created["state"]) == ([name], {"team": "red"}, "Enabled")
-    assert shell.read_json("key", "list", name) == [created]
+    assert shell.read_json("key", "list", name) == [created | {"kmip_client": ""}]
     shell.run("key", "rotate", name)
     assert shell.read_json("key", "disable", created["id"]) == {"id": created["id"], "result": "disabled"}
     shown = shell.read_json("key", "show", created["arn"])
@@ -191,7 +191,8 @@ def test_sizes_around_the_end_of_a_frame_are_restored(client, name: str, size: i
 def test_decrypt_checks_the_context_and_the_key_and_overwrites_only_with_force(shell: Shell, client, name: str) -> None:
     Path("plain").write_bytes(PLAINTEXT)
     report = shell.read_json("encrypt", "plain", "-o", "message", "--key", name, "--context", "year=2027")
-    assert report == {"output": "message", "key": get_metadata(client, name)["Arn"], "input_bytes": len(PLAINTEXT)}
+    arn = get_metadata(client, name)["Arn"]
+    assert report == {"output": "message", "key": arn, "keys": [arn], "input_bytes": len(PLAINTEXT)}
     other = client.request("CreateKey")["KeyMetadata"]["Arn"]
     Path("copy").write_bytes(b"old")
     command = ("decrypt", "message", "-o", "copy")
@@ -307,3 +308,35 @@ def test_an_output_that_the_shell_has_opened_is_never_replaced_or_read(shell: Sh
     assert Path("log").read_text() == "before\nhello\nhello\n"
     shell.run("decrypt", "sealed", "-o", "missing/", status=ExitStatus.USAGE)
     assert not Path("missing").exists()
+
+
+@pytest.mark.parametrize(
+    ("spec", "digest"),
+    [
+        ("RSA_2048", "-sha256"),
+        ("ECC_NIST_P384", "-sha384"),
+        ("ECC_SECG_P256K1", "-sha256"),
+        ("ECC_NIST_EDWARDS25519", ""),
+        ("ML_DSA_44", ""),
+    ],
+)
+def test_a_signature_verifies_in_the_service_offline_and_with_openssl(shell: Shell, spec: str, digest: str) -> None:
+    name = f"key-{uuid.uuid4().hex}"
+    is_ambiguous = spec in {"RSA_2048", "ECC_NIST_P384"}
+    if spec == "ECC_NIST_P384":
+        assert "--usage" in shell.run("key", "create", name, "--spec", spec, status=ExitStatus.USAGE)
+    shell.run("key", "create", name, "--spec", spec, *(["--usage", "SIGN_VERIFY"] * is_ambiguous))
+    Path("file").write_bytes(PLAINTEXT)
+    if not digest:
+        assert "ECC_NIST_P256" in shell.run("sign", "-k", name, "file", status=ExitStatus.REFUSED)
+        Path("file").write_bytes(PLAINTEXT[:4096])
+    shell.run("sign", "-k", name, "file")
+    shell.run("sign", "-k", name, "file", "-o", "file", "--force", status=ExitStatus.USAGE)
+    Path("public").write_text(shell.run("key", "public", name))
+    Path("other").write_text("other")
+    for key in (("--key", name), ("--public-key", "public")):
+        assert "is valid" in shell.run("verify", *key, "file")
+        assert "not valid" in shell.run("verify", *key, "other", "--signature", "file.sig", status=ExitStatus.REFUSED)
+    shell.run("verify", "--public-key", "other", "file", status=ExitStatus.REFUSED)
+    if digest:
+        subprocess.run(["openssl", "dgst", digest, "-verify", "public", "-signature", "file.sig", "file"], check=True)

@@ -31,6 +31,7 @@ README = "README.md"
 TUTORIAL = "docs/tutorial/first-five-minutes.md"
 KEY_PAGES = (
     "docs/how-to/encrypt-files.md",
+    "docs/how-to/sign-files.md",
     "docs/how-to/clients.md",
     "docs/how-to/own-operations.md",
     "docs/how-to/keys-with-signers.md",

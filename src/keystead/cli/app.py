@@ -32,6 +32,7 @@ from keystead.cli import (
     repository,
     rotation,
     shred,
+    signatures,
     upgrade,
 )
 from keystead.cli.ignored_options import warn_about_ignored_options
@@ -98,6 +99,8 @@ def show_version(*, as_json: JsonOption = False) -> None:
 
 app.command()(files.encrypt)
 app.command()(files.decrypt)
+app.command()(signatures.sign)
+app.command()(signatures.verify)
 app.command()(host.up)
 app.command()(host.init)
 app.command()(host.join)
@@ -228,7 +231,10 @@ COMMAND_GROUPS: Final = (
 )
 """The modules that define command groups."""
 HELP_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
-    "For people who use keys": ("key", "encrypt", "decrypt", "console", "env", "login", "signer", "client-model"),
+    "For people who use keys": (
+        *("key", "encrypt", "decrypt", "sign", "verify"),
+        *("console", "env", "login", "signer", "client-model"),
+    ),
     "For administrators of accounts": ("principal", "policy", "audit", "usage", "objects", "kmip"),
     "For operators of hosts": (
         *("up", "status", "init", "join", "host", "backup", "restore", "upgrade", "repository"),

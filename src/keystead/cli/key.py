@@ -34,7 +34,8 @@ def create(  # noqa: PLR0913, options of a command
         typer.Option(metavar="NAME", help="Key spec, such as ECC_NIST_P256.", show_default="SYMMETRIC_DEFAULT"),
     ] = None,
     usage: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Key usage, such as SIGN_VERIFY.", show_default="ENCRYPT_DECRYPT")
+        str | None,
+        typer.Option(metavar="NAME", help="Key usage, such as SIGN_VERIFY.", show_default="the spec's only usage"),
     ] = None,
     policy: Annotated[
         Path | None,
@@ -238,3 +239,19 @@ def _choose_one_file(sealed_key: Path | None, rsa_key: Path | None, rsa_option: 
             f"exactly one of the options --sealed-key and {rsa_option} is required", "see --help for the difference"
         )
     return files[0]
+
+
+@app.command()
+def public(
+    key: KeyArgument,
+    *,
+    profile: ProfileOption = None,
+    region: RegionOption = None,
+    data: ClientDataOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Print the public key of an asymmetric key, in PEM."""
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.signatures import print_public_key
+
+    raise typer.Exit(print_public_key(ConnectionOptions(profile, region, data), key, as_json=as_json))

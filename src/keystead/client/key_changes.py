@@ -15,6 +15,7 @@ from keystead.client.connection import ConnectionOptions, connect
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import build_report
 from keystead.client.output_file import create_output_file, require_unused_path
+from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
@@ -57,6 +58,7 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
     name already exists, it rotates that key instead of failing.
     """
     alias = build_new_alias(key.name)
+    usage = key.usage or _infer_usage(key.spec)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
     with connect(options) as client:
         if _is_known_alias(client, alias):
@@ -65,7 +67,7 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
             "CreateKey",
             Description=key.description,
             KeySpec=key.spec,
-            KeyUsage=key.usage,
+            KeyUsage=usage,
             Tags=tags or None,
             Policy=key.policy,
         )["KeyMetadata"]
@@ -276,6 +278,17 @@ def _require_confirmation(question: str, *, confirmed: bool) -> None:
 def _format_key_description(client: "KmsClient", key: str, key_id: str) -> str:
     """Name a key with its ID and the endpoint, because the same name can exist in several installations."""
     return f"{key if key == key_id else f'{key} ({key_id})'} at {client.endpoint}"
+
+
+def _infer_usage(spec: str | None) -> str | None:
+    """Return the only usage of a key spec; None if the service must judge the spec. Raises UsageError."""
+    usages = list(specs.ALGORITHMS.get(spec or "", ()))
+    if specs.ENCRYPT_DECRYPT in usages and len(usages) > 1:
+        print_message(f"the key will encrypt and decrypt; for a key that signs, add --usage {specs.SIGN_VERIFY}")
+        return specs.ENCRYPT_DECRYPT
+    if len(usages) > 1:
+        raise errors.UsageError(f"the spec {spec} has several usages", f"add --usage {' or --usage '.join(usages)}")
+    return next(iter(usages), None)
 
 
 def _read_file(path: Path) -> bytes:

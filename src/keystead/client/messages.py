@@ -103,7 +103,8 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                     f"the input was not encrypted with the context {name}={value}", "check the file and --context"
                 )
         failures: list[KeysteadError] = []
-        for entry, key in product(encrypted_data_keys, self._keys or [None]):
+        candidates: list[str | None] = [*self._keys] or [None]
+        for entry, key in product(encrypted_data_keys, candidates):
             if entry.key_provider.provider_id != self.provider_id:
                 continue
             blob = entry.encrypted_data_key

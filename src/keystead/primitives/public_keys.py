@@ -27,6 +27,18 @@ EC_PUBLIC_KEY_OID: Final = bytes.fromhex("06072a8648ce3d0201")
 PKCS1_OID_PREFIX: Final = bytes.fromhex("06092a864886f70d0101")
 """Common prefix of the identifiers of RSA algorithms (RFC 8017, appendix C)."""
 ED25519_OID: Final = bytes.fromhex("06032b6570")
+_SPECS_BY_OID: Final = {
+    PKCS1_OID_PREFIX: "RSA_2048",  # all sizes have the same algorithms
+    EC_PUBLIC_KEY_OID + bytes.fromhex("06082a8648ce3d030107"): "ECC_NIST_P256",
+    EC_PUBLIC_KEY_OID + bytes.fromhex("06052b81040022"): "ECC_NIST_P384",
+    EC_PUBLIC_KEY_OID + bytes.fromhex("06052b81040023"): "ECC_NIST_P521",
+    EC_PUBLIC_KEY_OID + bytes.fromhex("06052b8104000a"): "ECC_SECG_P256K1",
+    ED25519_OID: "ECC_NIST_EDWARDS25519",
+    bytes.fromhex("0609608648016503040311"): "ML_DSA_44",
+    bytes.fromhex("0609608648016503040312"): "ML_DSA_65",
+    bytes.fromhex("0609608648016503040313"): "ML_DSA_87",
+}
+"""Signing keys by the start of their algorithm identifier (RFC 5480, RFC 8410 and RFC 9881)."""
 
 
 def has_algorithm_identifier(encoded: Buffer, prefix_pattern: re.Pattern[bytes], algorithm: bytes) -> bool:
@@ -36,6 +48,15 @@ def has_algorithm_identifier(encoded: Buffer, prefix_pattern: re.Pattern[bytes],
     """
     prefix = prefix_pattern.match(encoded)
     return prefix is not None and bytes(encoded[prefix.end() : prefix.end() + len(algorithm)]) == algorithm
+
+
+def identify_signing_key_spec(public: bytes) -> str:
+    """Return a key spec with the same signing algorithms as an untrusted public key; raises FormatError."""
+    for algorithm, spec in _SPECS_BY_OID.items():
+        if has_algorithm_identifier(public, SPKI_PREFIX_PATTERN, algorithm):
+            load_untrusted_public_key(public, algorithm)
+            return spec
+    raise FormatError("not a public key for signatures")
 
 
 def verify(public: bytes, algorithm: str, message_type: str, message: Buffer, signature: bytes) -> None:

@@ -1,0 +1,190 @@
+"""``keystead sign``, ``keystead verify`` and ``keystead key public``: detached signatures that OpenSSL can verify."""
+
+import hashlib
+import re
+import textwrap
+from base64 import b64decode
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead import errors
+from keystead.client import streams
+from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.key_names import expand_key_name
+from keystead.client.kms_client import KmsClient
+from keystead.core.keys import specs
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.rich_console import create_transfer_progress_bar
+from keystead.primitives import public_keys
+
+_MAX_RAW_MESSAGE_BYTES: Final = 4096
+"""The limit of the KMS API for a message that is not a digest."""
+_MAX_SMALL_FILE_BYTES: Final = 64 * 1024
+"""No signature or public key is longer."""
+_CHUNK_BYTES: Final = 1024 * 1024
+_DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
+"""What ``openssl dgst -sha256`` verifies without further options."""
+_DIGEST_ALGORITHM_PATTERN: Final = re.compile(r"(?:RSASSA|ECDSA)_.*SHA_(256|384|512)")
+_PEM_PATTERN: Final = re.compile(rb"-----BEGIN PUBLIC KEY-----(.*?)-----END PUBLIC KEY-----", re.DOTALL)
+_PEM_LINE_CHARACTERS: Final = 64
+
+
+class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options that signing and verifying share."""
+
+    source: str
+    signature: str | None
+    """The signature's file; None for the source's name with ``.sig``."""
+    algorithm: str | None
+    as_json: bool
+
+    def choose_signature_file(self) -> str:
+        """Return the name of the signature's file; raises UsageError."""
+        if self.signature is None and self.source == streams.STANDARD_STREAM_ARGUMENT:
+            raise errors.UsageError("standard input has no name for its signature", "name the signature's file")
+        return self.signature or f"{self.source}.sig"
+
+
+def sign_file(connection: ConnectionOptions, key: str, options: SignatureOptions, *, force: bool) -> int:
+    """Sign a file or standard input, and write the signature; raises OperatorError."""
+    output = options.choose_signature_file()
+    if options.as_json and streams.is_standard_output(output):
+        raise errors.UsageError("with --json, the signature cannot also go to standard output", "name a file")
+    if Path(output).exists() and Path(options.source).exists() and Path(output).samefile(options.source):
+        raise errors.UsageError(f"the signature would replace {options.source}", "name another file with --output")
+    with (
+        streams.open_source(options.source) as source,
+        connect(connection) as client,
+        streams.open_output(output, source, force=force) as target,
+    ):
+        if target.isatty():
+            raise errors.UsageError("refusing to write a signature to a terminal", "name a file with --output")
+        arn, algorithm = _describe_signing_key(client, key, options.algorithm)
+        kind, message = _read_message(source, algorithm)
+        response = client.request("Sign", KeyId=arn, Message=message, MessageType=kind, SigningAlgorithm=algorithm)
+        target.write(b64decode(response["Signature"]))
+    if options.as_json:
+        print_json({"signature": output, "key": arn, "algorithm": algorithm})
+    else:
+        print_message(f"signed with {arn} and {algorithm}: {output}")
+    return ExitStatus.DONE
+
+
+def verify_with_service(connection: ConnectionOptions, key: str, options: SignatureOptions) -> int:
+    """Have the service verify a signature; raises ForbiddenError if it is invalid, and OperatorError."""
+    signature = _read_small_file(options.choose_signature_file())
+    with streams.open_source(options.source) as source, connect(connection) as client:
+        arn, algorithm = _describe_signing_key(client, key, options.algorithm)
+        kind, message = _read_message(source, algorithm)
+        try:
+            response = client.request(
+                "Verify", KeyId=arn, Message=message, MessageType=kind, Signature=signature, SigningAlgorithm=algorithm
+            )
+        except errors.ServiceError as error:
+            if error.code != "KMSInvalidSignatureException":
+                raise
+            response = {}
+    return _report_verification(options, arn, algorithm, is_valid=response.get("SignatureValid") is True)
+
+
+def verify_offline(public_key_file: str, options: SignatureOptions) -> int:
+    """Verify a signature with a public key in PEM or DER; raises ForbiddenError if it is invalid, and OperatorError."""
+    signature = _read_small_file(options.choose_signature_file())
+    content = _read_small_file(public_key_file)
+    pem = _PEM_PATTERN.search(content)
+    try:
+        public = content if pem is None else b64decode(pem[1])
+        spec = public_keys.identify_signing_key_spec(public)
+    except (errors.FormatError, ValueError):
+        raise errors.ForbiddenError(
+            f"{public_key_file} is not a public key for signatures", "write one with: keystead key public KEY"
+        ) from None
+    algorithm = _choose_algorithm(specs.ALGORITHMS[spec][specs.SIGN_VERIFY], options.algorithm)
+    with streams.open_source(options.source) as source:
+        kind, message = _read_message(source, algorithm)
+    try:
+        public_keys.verify(public, algorithm, kind, message, signature)
+    except errors.SignatureError:
+        return _report_verification(options, public_key_file, algorithm, is_valid=False)
+    return _report_verification(options, public_key_file, algorithm, is_valid=True)
+
+
+def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) -> int:
+    """Print the public key of an asymmetric key in PEM; raises OperatorError."""
+    with connect(connection) as client:
+        response = client.request("GetPublicKey", KeyId=expand_key_name(key))
+    body = textwrap.wrap(response["PublicKey"], _PEM_LINE_CHARACTERS)
+    lines = ["-----BEGIN PUBLIC KEY-----", *body, "-----END PUBLIC KEY-----"]
+    if as_json:
+        print_json({"key": response["KeyId"], "public_key": "\n".join([*lines, ""])})
+    else:
+        print_lines(*lines)
+    return ExitStatus.DONE
+
+
+def _describe_signing_key(client: KmsClient, key: str, algorithm: str | None) -> tuple[str, str]:
+    """Return a key's ARN, and the algorithm to use with it."""
+    metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
+    if metadata["KeyUsage"] != specs.SIGN_VERIFY:
+        raise errors.ForbiddenError(
+            f"the key {key} has the usage {metadata['KeyUsage']}, so it has no signatures",
+            "create a signing key: keystead key create NAME --spec ECC_NIST_P256 --usage SIGN_VERIFY",
+        )
+    return metadata["Arn"], _choose_algorithm(metadata["SigningAlgorithms"], algorithm)
+
+
+def _choose_algorithm(supported: Sequence[str], chosen: str | None) -> str:
+    if chosen is None:
+        return _DEFAULT_RSA_ALGORITHM if _DEFAULT_RSA_ALGORITHM in supported else supported[0]
+    if chosen not in supported:
+        raise errors.UsageError(f"the key does not support the algorithm {chosen}", f"use {' or '.join(supported)}")
+    return chosen
+
+
+def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, bytes]:
+    """Return the message type and the message: the input's digest if the algorithm allows that, else the input."""
+    match = _DIGEST_ALGORITHM_PATTERN.fullmatch(algorithm)
+    if match is None:
+        message = _read_at_most(source, _MAX_RAW_MESSAGE_BYTES + 1)
+        if not 0 < len(message) <= _MAX_RAW_MESSAGE_BYTES:
+            raise errors.ForbiddenError(
+                f"{algorithm} takes only inputs of 1 to {_MAX_RAW_MESSAGE_BYTES} bytes",
+                "for any size, use a key with the spec ECC_NIST_P256 or RSA_3072",
+            )
+        return "RAW", message
+    digest = hashlib.new(f"sha{match[1]}")
+    with create_transfer_progress_bar() as bar:
+        task = bar.add_task("", total=source.size)
+        while chunk := source.read(_CHUNK_BYTES):
+            digest.update(chunk)
+            bar.update(task, completed=source.bytes_read)
+    return "DIGEST", digest.digest()
+
+
+def _read_small_file(name: str) -> bytes:
+    with streams.open_source(name) as source:
+        return _read_at_most(source, _MAX_SMALL_FILE_BYTES)
+
+
+def _read_at_most(source: streams.CountingSource, size: int) -> bytes:
+    content = b""
+    while len(content) < size and (chunk := source.read(size - len(content))):
+        content += chunk
+    return content
+
+
+def _report_verification(options: SignatureOptions, key: str, algorithm: str, *, is_valid: bool) -> int:
+    name = streams.describe_source(options.source)
+    if not is_valid:
+        raise errors.ForbiddenError(
+            f"the signature of {name} is not valid for {key} and {algorithm}",
+            "do not trust the file; if it was signed with another algorithm, name that with --algorithm",
+        )
+    if options.as_json:
+        print_json({"valid": True, "key": key, "algorithm": algorithm})
+    else:
+        print_lines(f"the signature of {name} is valid for {key}")
+    return ExitStatus.DONE
