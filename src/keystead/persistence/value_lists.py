@@ -19,9 +19,9 @@ def round_up_row_count(rows: Sized) -> int:
     return 1 << (len(rows) - 1).bit_length() if rows else 0
 
 
-def flatten_rows(rows: Sequence[Sequence[Value]]) -> list[Value]:
-    """Return the parameters for ``round_up_row_count(rows)`` rows. The added rows hold only NULL."""
+def flatten_rows(rows: Sequence[Sequence[Value]], filler: Value = None) -> list[Value]:
+    """Return the parameters for ``round_up_row_count(rows)`` rows. The added rows hold only ``filler``."""
     values = [value for row in rows for value in row]
     if rows:
-        values += [None] * (len(rows[0]) * (round_up_row_count(rows) - len(rows)))
+        values += [filler] * (len(rows[0]) * (round_up_row_count(rows) - len(rows)))
     return values

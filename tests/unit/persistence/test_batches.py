@@ -8,6 +8,7 @@ from keystead.core import journal
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery
 from keystead.errors import ChangesStopped, ConflictError, KeyRolledBack, RecordError
+from keystead.key_requests.batching import MAX_ITEMS_PER_BATCH
 from keystead.persistence import engine, lost_changes
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import MAX_USES_PER_STATEMENT, SqlKeyWriter
@@ -82,6 +83,16 @@ def test_one_statement_reads_keys_and_aliases_and_a_blocked_key_affects_no_other
             assert (other.key_id, third.key_id, database.statements) == (OTHER, "third", 1)
 
     asyncio.run(script())
+
+
+@pytest.mark.parametrize("aliases", [0, 1, MAX_ITEMS_PER_BATCH // 2, MAX_ITEMS_PER_BATCH - 1])
+def test_the_largest_batch_fits_into_a_statement(ports, aliases):
+    async def script(ports):
+        queries = [AliasQuery(ACCOUNT, REGION, f"alias/{number}") for number in range(aliases)]
+        queries += [KeyIdQuery(str(number)) for number in range(MAX_ITEMS_PER_BATCH - aliases)]
+        assert await ports.reader.find_records(queries) == [None] * MAX_ITEMS_PER_BATCH
+
+    run(ports, script)
 
 
 def test_a_malformed_record_affects_no_other(database, tmp_path):

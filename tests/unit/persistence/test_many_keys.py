@@ -47,10 +47,10 @@ Values: TypeAlias = tuple[str | int | bytes, ...]
 STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "read a key": (key_reader.SELECT_KEY_RECORD, lambda place: (place,) * 3),
     "find an alias": (key_reader.SELECT_ALIAS_TARGET, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
-    "read several keys": (key_reader.build_records_query(8, 0), lambda place: (place,) * 8),
+    "read several keys": (key_reader.build_records_query(8, 0), lambda place: (place,) * 24),
     "read keys by ID and by alias": (
         key_reader.build_records_query(4, 4),
-        lambda place: (ACCOUNTS[0], REGION, f"alias/{place}") * 4 + (place,) * 4,
+        lambda place: (ACCOUNTS[0], REGION, f"alias/{place}") * 16 + (place,) * 12,
     ),
     "record uses": (
         key_writer.build_last_use_update_sql(8),
