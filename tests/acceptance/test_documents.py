@@ -32,6 +32,9 @@ TUTORIAL = "docs/tutorial/first-five-minutes.md"
 KEY_PAGES = (
     "docs/how-to/encrypt-files.md",
     "docs/how-to/sign-files.md",
+    "docs/how-to/give-access.md",
+    "docs/how-to/laptops.md",
+    "docs/how-to/who-used-a-key.md",
     "docs/how-to/clients.md",
     "docs/how-to/own-operations.md",
     "docs/how-to/keys-with-signers.md",

@@ -13,6 +13,7 @@ from typer.core import TyperCommand, TyperGroup
 from keystead import __version__
 from keystead.bootstrap import ServiceName
 from keystead.cli import (
+    access,
     audit,
     backup,
     domain,
@@ -213,6 +214,7 @@ def serve(
 
 COMMAND_GROUPS: Final = (
     key,
+    access,
     repository,
     domain,
     host,
@@ -235,7 +237,7 @@ HELP_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
         *("key", "encrypt", "decrypt", "sign", "verify"),
         *("console", "env", "login", "signer", "client-model"),
     ),
-    "For administrators of accounts": ("principal", "policy", "audit", "usage", "objects", "kmip"),
+    "For administrators of accounts": ("access", "principal", "policy", "audit", "usage", "objects", "kmip"),
     "For operators of hosts": (
         *("up", "status", "init", "join", "host", "backup", "restore", "upgrade", "repository"),
         *("serve", "health"),

@@ -22,12 +22,10 @@ ArchiveOption = Annotated[
     ),
 ]
 
-KeyFilterOption = Annotated[str, typer.Option(help="Only requests for this key (ID or ARN).")]
+KeyFilterOption = Annotated[str, typer.Option(help="Only requests for this key (name, ID or ARN).")]
 PrincipalFilterOption = Annotated[
     str,
-    typer.Option(
-        help="Only this principal: an ARN; user/NAME, role/NAME or root in any account; or a login's ISSUER|SUBJECT."
-    ),
+    typer.Option(help="Only this principal: NAME, user/NAME, role/NAME, root, an ARN, or a login's ISSUER|SUBJECT."),
 ]
 OperationFilterOption = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
 SinceOption = Annotated[

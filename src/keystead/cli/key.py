@@ -95,6 +95,25 @@ def show(
     raise typer.Exit(show_key(ConnectionOptions(profile, region, data), key, as_json=as_json))
 
 
+@app.command("who")
+def show_who_used_key(
+    key: KeyArgument,
+    *,
+    since: Annotated[
+        str, typer.Option(metavar="DURATION", help="How far to look back, such as 12h; at most 99d.")
+    ] = "30d",
+    profile: ProfileOption = None,
+    region: RegionOption = None,
+    data: ClientDataOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show who has used a key. Exits with 6 if callers may be missing. Requires keystead:LookupEvents."""
+    from keystead.client.connection import ConnectionOptions
+    from keystead.client.key_callers import show_callers
+
+    raise typer.Exit(show_callers(ConnectionOptions(profile, region, data), key, since, as_json=as_json))
+
+
 @app.command()
 def rotate(
     key: KeyArgument,

@@ -60,7 +60,7 @@ def put(  # noqa: PLR0913, options of a command
         str,
         typer.Option(
             metavar="KEY",
-            help="Key (ID, alias or ARN) for requests that specify none. For root, it applies to the whole account.",
+            help="Key (name, ID or ARN) for requests that specify none. For root, it applies to the whole account.",
         ),
     ] = "",
     trust: Annotated[
@@ -114,7 +114,7 @@ def update(  # noqa: PLR0913, options of a command
         list[str] | None, typer.Option(metavar="KEY", help="A tag to remove. Can be repeated.")
     ] = None,
     default_key: Annotated[
-        str | None, typer.Option(metavar="KEY", help="Key (ID, alias or ARN) for requests that specify none.")
+        str | None, typer.Option(metavar="KEY", help="Key (name, ID or ARN) for requests that specify none.")
     ] = None,
     trust: Annotated[Path | None, typer.Option(help="File with a role's trust policy (JSON).")] = None,
     longest: Annotated[

@@ -9,6 +9,7 @@ import msgspec
 from botocore import exceptions
 from botocore.auth import AUTH_TYPE_MAPS
 from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.httpsession import URLLib3Session
 from botocore.utils import get_environ_proxies
 
@@ -36,6 +37,11 @@ class CallerIdentity(msgspec.Struct, frozen=True, rename="pascal"):
     account: str
     region: str
     endpoint: str
+
+
+def build_credentials(access_key_id: str, secret_access_key: str, token: str | None = None) -> object:
+    """Return fixed credentials for a ``KmsClient``."""
+    return Credentials(access_key_id, secret_access_key, token)
 
 
 class KmsClient:

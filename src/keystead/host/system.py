@@ -11,6 +11,7 @@ from typing import Final
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.ports import FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown, OperatorError
+from keystead.host.clock import HostClock as HostClock  # noqa: PLC0414 - services import their adapters from here
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_shared_file, require_trusted_link
 
 _SCHEDSTAT_FILE: Final = Path("/proc/self/schedstat")
@@ -32,22 +33,6 @@ def fsync_directory(directory: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-class HostClock:
-    """The system clocks."""
-
-    def now(self) -> int:
-        """Return milliseconds since the Unix epoch."""
-        return time.time_ns() // 1_000_000  # noqa: TID251  # this is the adapter
-
-    def monotonic(self) -> float:
-        """Return seconds on a clock that never goes back."""
-        return time.monotonic()
-
-    def cpu_time(self) -> float:
-        """Return the CPU time of this thread in seconds. Slower to read than the other clocks."""
-        return time.thread_time()
 
 
 def read_cpu_run_and_wait_seconds() -> float:

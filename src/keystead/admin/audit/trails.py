@@ -26,7 +26,7 @@ from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
-from keystead.host import data_directory, service_names, system, terminal
+from keystead.host import data_directory, service_names, terminal
 from keystead.host.config import schema
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_time, parse_duration
@@ -65,6 +65,8 @@ class StoredTrail:
         self.reader = TrailReader(wanted_digests)
         self.first_part = 0
         """Number of the first audit file that was read."""
+        self.lacks_older_files = False
+        """Whether files that may have records of the requested time have been removed."""
         self.record_count = 0
         """Number of audit records that were read."""
         self.problem = ""
@@ -111,6 +113,7 @@ class StoredTrail:
         """
         parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
         first_later_index = bisect_left(parts, 1, key=lambda part: not _has_records_older_than(since, part[1]))
+        self.lacks_older_files = bool(parts) and parts[0][0] > 1 and first_later_index == 0
         return parts[max(first_later_index - 1, 0) :]
 
     def _read_file_entries(self, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
@@ -301,14 +304,36 @@ def show_audit_records(
     data: Path, directories: tuple[Path, ...], archive: str, options: AuditFilterOptions, *, as_json: bool
 ) -> int:
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
-    audit_filter = parse_filter(options, system.HostClock().now())
+    audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
     entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
     selected = select_entries(entries, audit_filter)
     format_entry = events.format_event_line if as_json else _format_entry
-    if terminal.stream_lines(format_entry(entry) for entry in selected):
+    first = list(islice(selected, 1))
+    if terminal.stream_lines(map(format_entry, chain(first, selected))):
         require_intact_trails(trails)
+        explain_search(trails, audit_filter, has_matches=bool(first))
     return terminal.ExitStatus.DONE
+
+
+def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
+    """Convert the command-line options to a filter, in which a key has its ID; raises OperatorError."""
+    key = resolve_key_name(data, options.key)
+    if key != options.key:
+        terminal.print_message(f"{options.key} is now the name of key {key}")
+    return parse_filter(msgspec.structs.replace(options, key=key), system.HostClock().now())
+
+
+def explain_search(trails: Sequence[StoredTrail], audit_filter: AuditFilter, *, has_matches: bool) -> None:
+    """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
+    if not has_matches:
+        terminal.print_message(
+            f"no record matches in the audit trails of {', '.join(trail.name for trail in trails) or 'this archive'}",
+            "check the spelling of the filters; other hosts and regions have their own audit trails",
+        )
+    shortened = [trail.name for trail in trails if trail.lacks_older_files]
+    if shortened and (audit_filter.key or audit_filter.principal or not has_matches):
+        terminal.print_message(f"older records of {', '.join(shortened)} are not here; to search them, add --archive")
 
 
 def select_entries(entries: Iterable[AuditEntry], audit_filter: AuditFilter) -> Iterator[AuditEntry]:
@@ -364,7 +389,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
     arn = parse_arn(options.key)
     if options.key and not is_key_id(options.key) and (arn is None or not arn.resource.startswith("key/")):
         raise UsageError(
-            f"{options.key!r} is not a key ID or ARN", "use the KeyId or Arn that aws kms describe-key prints"
+            f"{options.key!r} is not a key ID or ARN", "use a name, ID or ARN that keystead key list shows"
         )
     if options.operation and not _is_audited_operation(options.operation):
         raise UsageError(

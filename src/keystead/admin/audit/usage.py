@@ -7,14 +7,15 @@ import msgspec
 
 from keystead.admin.audit.trails import (
     AuditFilterOptions,
+    explain_search,
     find_trails,
-    parse_filter,
     require_intact_trails,
+    resolve_filter,
     select_entries,
 )
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
-from keystead.host import system, terminal
+from keystead.host import terminal
 from keystead.output.formatting import create_console, create_table, format_csv_line, format_time
 
 _HEADINGS = ("hour", "account", "key", "service", "operation", "uses", "failed")
@@ -38,7 +39,7 @@ def show_request_counts(
     """Print the counts of the matching requests, oldest first; raises OperatorError."""
     if as_csv and as_json:
         raise UsageError("--csv and --json cannot be used together", "pass only one of them")
-    audit_filter = parse_filter(options, system.HostClock().now())
+    audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
     entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
     reports = [
@@ -55,6 +56,7 @@ def show_request_counts(
             table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)])
         create_console().print(table)
     require_intact_trails(trails)
+    explain_search(trails, audit_filter, has_matches=bool(reports))
     return terminal.ExitStatus.DONE
 
 

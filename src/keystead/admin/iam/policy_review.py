@@ -1,8 +1,9 @@
-"""Finds parts of identity policies that no request can match: misspelled names and ineffective Deny statements.
+"""Finds parts of identity policies that no request can match: misspelled names and ineffective statements.
 
 Such policies are valid, because they may be meant for other services. So they cause warnings, not errors.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -28,6 +29,7 @@ from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, St
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
+from keystead.identifiers import is_key_id
 
 _KEYSTEAD_ACTION_PREFIXES: Final = ("iam:", "keystead:", "kms:", "sts:")
 """Prefixes of actions and condition keys that belong to no service other than Keystead."""
@@ -71,13 +73,14 @@ _AVAILABLE_CONDITION_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
     key for key, source in CONDITION_KEY_SOURCES.items() if source != ConditionValueSource.NOBODY
 }
 """Includes every global condition key (prefix ``aws:``) that Keystead sets for any request."""
+_LITERAL_KEY_ARN_PATTERN: Final = re.compile(r"arn:[^:]*:kms:[^:]*:[^:]*:key/([^*?$]*)")
 _ACTIONS_WITHOUT_RESOURCE: Final = frozenset(
     action.lower() for action in ACTIONS_EXEMPT_FROM_KEY_POLICIES - {"kms:ListRetirableGrants"}
 )
 
 
 def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
-    """Return a warning for each action, condition key, ARN and Deny statement that no request can match."""
+    """Return a warning for each action, condition key, ARN and statement that no request can match."""
     named_actions = [
         text for listed_in in document.statements for text in (listed_in.actions.texts if listed_in.actions else ())
     ]
@@ -103,6 +106,8 @@ def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
             for arn in find_arns_that_never_match(document)
         ),
         *(problem for statement in document.statements for problem in _describe_ineffective_denies(statement)),
+        *(problem for statement in document.statements for problem in _describe_ineffective_allows(statement)),
+        *(problem for statement in document.statements for problem in _describe_misnamed_keys(statement)),
     )
 
 
@@ -154,6 +159,24 @@ def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:
         yield f"a Deny of {action} has no effect: that action applies to none of the statement's resources"
     for condition in filter(_requires_unavailable_condition_key, statement.conditions):
         yield f"a Deny has no effect: no request has the condition key {condition.key}"
+
+
+def _describe_ineffective_allows(statement: Statement) -> Iterator[str]:
+    if statement.effect is not Effect.ALLOW:
+        return
+    for action in _find_inapplicable_kms_actions(statement):
+        resource = '"*"' if action.lower() in _ACTIONS_WITHOUT_RESOURCE else "the ARN of the key, not of an alias"
+        yield f"an Allow of {action} has no effect: its resource must be {resource}"
+    for condition in filter(_requires_unavailable_condition_key, statement.conditions):
+        yield f"an Allow has no effect: no request has the condition key {condition.key}"
+
+
+def _describe_misnamed_keys(statement: Statement) -> Iterator[str]:
+    """Yield a warning for each key ARN that has a name in place of the key ID."""
+    for text in statement.resources.texts if statement.resources else ():
+        match = _LITERAL_KEY_ARN_PATTERN.fullmatch(text)
+        if match and not is_key_id(match[1]):
+            yield f"no key has the ARN {text}: it must end with a key ID"
 
 
 def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:

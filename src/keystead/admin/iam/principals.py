@@ -231,6 +231,12 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
 
 def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, *, as_json: bool) -> int:
     """Create a session and print its temporary credentials."""
+    session, token = issue_session(data, name, options)
+    return _print_key(session.key, token, format_iso_time(session.expires), as_json=as_json)
+
+
+def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -> tuple[StsSession, str]:
+    """Create a session, record it in the audit trail, and return it with its token."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     with open_store_directory(data) as disk:
         credentials = _open_identity_store(disk)
@@ -249,9 +255,7 @@ def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, 
     check_session(session, identity)
     with translate_store_errors(), open_audit_trail_for_command(data, "session") as (trail, event):
         trail.record(replace(event, concerned={identity.arn: describe_session(session)}))
-    return _print_key(
-        session.key, credentials.create_session_token(session), format_iso_time(session.expires), as_json=as_json
-    )
+    return session, credentials.create_session_token(session)
 
 
 def list_principals(data: Path, *, as_json: bool) -> int:

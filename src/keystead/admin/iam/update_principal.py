@@ -17,6 +17,7 @@ from keystead.admin.iam.principals import (
     parse_pairs,
     print_identity,
 )
+from keystead.client.key_names import expand_key_name
 from keystead.core.identities import principals
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import IdentityStore
@@ -154,7 +155,8 @@ def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, IdentitySto
         fields |= {"policies": policies, "policy_names": ()}
     if options.boundary is not None:
         fields["boundary"] = load_policy(options.boundary, PolicyKind.BOUNDARY)
-    given = {"default_key": options.default_key, "longest": options.max_session_seconds}
+    default_key = options.default_key and expand_key_name(options.default_key)
+    given = {"default_key": default_key, "longest": options.max_session_seconds}
     fields |= {field: value for field, value in given.items() if value is not None}
 
     def apply_options(identity: Identity, stored: IdentityStore) -> Identity:

@@ -262,7 +262,7 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     """Id or ARN of one of the keys."""
     principal: str = ""
-    """ARN of the caller or of its session's role, or the part after the account."""
+    """ARN of the caller or of its session's role, or any end of it that follows the account or a slash."""
     operation: str = ""
     request: bytes = b""
     """The request id."""
@@ -288,4 +288,7 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
         role = "" if standing.attached is None else standing.attached.role
         if self.principal == standing.context.get(ORIGINAL_CALLER_CONTEXT_KEY):
             return True
-        return any(self.principal in (arn, arn.split(":", 5)[-1]) for arn in (standing.principal, role))
+        return any(
+            self.principal in (arn, arn.split(":", 5)[-1]) or arn.endswith(f"/{self.principal}")
+            for arn in (standing.principal, role)
+        )

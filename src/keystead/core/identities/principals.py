@@ -144,9 +144,18 @@ Identities: TypeAlias = tuple[Identity, ...]
 
 
 def expand_to_arn(identities: Identities, name: str) -> str:
-    """Return the full ARN. ``root``, ``user/...`` and ``role/...`` belong to the installation's own account."""
+    """Return the full ARN. ``root``, ``user/...`` and ``role/...`` belong to the installation's own account.
+
+    So does a name alone, as events show it, if exactly one user or role has it.
+    """
     if name.startswith("arn:") or not identities:
         return name
+    if "/" not in name and name != "root":
+        named = [entry.arn for entry in identities if (entry.account, entry.name[2]) == (identities[0].account, name)]
+        if len(named) == 1:
+            return named[0]
+        if named:
+            raise UsageError(f"both a user and a role are named {name}", f"specify user/{name} or role/{name}")
     return f"arn:{PARTITION}:iam::{identities[0].account}:{name}"
 
 

@@ -1,0 +1,42 @@
+"""Resolves the names of keys from a data directory's repository, for commands that work while no service runs."""
+
+import asyncio
+from contextlib import chdir
+from pathlib import Path
+
+from keystead import errors
+from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.host.data_directory import DataDirectory, locate_repository
+from keystead.identifiers import AccountId, AliasName, Region, is_alias_name, parse_arn
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.key_reader import SqlKeyReader
+
+
+def resolve_key_name(data: Path, key: str) -> str:
+    """Return the ID of the key that a name, an alias or an alias ARN stands for now; raises OperatorError.
+
+    Anything else is returned unchanged.
+    """
+    arn = parse_arn(key)
+    alias = expand_key_name(key) if arn is None else arn.resource
+    if not key or not alias.startswith(ALIAS_PREFIX) or not is_alias_name(alias):
+        return key
+    advice = "use the key's ID or ARN, which keystead key list shows"
+    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    if installation is None:
+        raise errors.NotFoundError(f"cannot look up the name {key}: there is no installation in {data}", advice)
+    account = installation.account_id if arn is None else arn.account
+    region = installation.region if arn is None else arn.region
+    try:
+        with chdir(data):  # the URL of a database can name files relative to the data directory
+            key_id = asyncio.run(_read_alias(AccountId(account), Region(region), AliasName(alias)))
+    except (errors.RepositoryError, errors.Refusal) as error:
+        raise errors.NotFoundError(f"cannot look up the name {key}: {error}", advice) from None
+    if key_id is None:
+        raise errors.NotFoundError(f"no key of account {account} in {region} has the name {key}", advice)
+    return key_id
+
+
+async def _read_alias(account: AccountId, region: Region, alias: AliasName) -> str | None:
+    async with open_database_context(locate_repository(Path())) as database:
+        return await SqlKeyReader(database).resolve_alias(account, region, alias)

@@ -1,0 +1,130 @@
+"""``keystead access``: gives applications and people access to keys, without handwritten policies."""
+
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from keystead.cli.options import DataOption, JsonOption, RegionOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+
+
+class Job(StrEnum):
+    """The keys of ``ACTIONS_BY_JOB``, whose module is slow to import."""
+
+    ENCRYPT = "encrypt"
+    DECRYPT = "decrypt"
+    SIGN = "sign"
+    VERIFY = "verify"
+    GENERATE_MAC = "generate-mac"
+    VERIFY_MAC = "verify-mac"
+    VIEW = "view"
+    ADMIN = "admin"
+
+
+NameArgument = Annotated[str, typer.Argument(help="NAME or user/NAME for a user, role/NAME, or an ARN.")]
+KeysOption = Annotated[
+    list[str] | None, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of a key. Can be repeated.")
+]
+CaBundleOption = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE",
+        help="PEM file with the private certificate authority of this host's certificate.",
+        show_default="the certificate that Keystead created, if any",
+    ),
+]
+
+app = typer.Typer(name="access", help="Let applications and people use keys.", no_args_is_help=True)
+
+
+@app.command()
+def grant(
+    name: NameArgument,
+    *,
+    key: KeysOption = None,
+    allow: Annotated[
+        list[Job] | None,
+        typer.Option(
+            metavar="JOB",
+            help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; or, for all keys, view or admin. "
+            "Can be repeated.",
+            show_default="both jobs that the key is for",
+        ),
+    ] = None,
+    output: Annotated[
+        Path | None,
+        typer.Option(
+            "--output",
+            "-o",
+            metavar="FILE",
+            help="Create an access key, and write its AWS profile to this new file.",
+            show_default="NAME.profile, if the user has no access key",
+        ),
+    ] = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Let a user or role use keys. Creates it if needed, and writes its AWS profile. Run this on the host."""
+    from keystead.admin.iam.access import AccessOptions, grant_access
+
+    options = AccessOptions(
+        data=data, keys=tuple(key or ()), jobs=tuple(allow or ()), region=region, ca_bundle=ca_bundle
+    )
+    raise typer.Exit(grant_access(name, options, output, as_json=as_json))
+
+
+@app.command("import")
+def import_(
+    file: Annotated[Path, typer.Argument(help="The file that keystead access grant wrote.")],
+    *,
+    profile: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Name of the new profile.", show_default="the user's name")
+    ] = None,
+    force: Annotated[bool, typer.Option("--force", help="Replace an AWS profile with that name.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Check a profile, and add it to your AWS configuration. Run this on your own computer."""
+    from keystead.client.import_profile import import_profile
+
+    raise typer.Exit(import_profile(file, profile, force=force, as_json=as_json))
+
+
+@app.command("list")
+def list_(
+    name: Annotated[str | None, typer.Argument(help="Only this user or role.")] = None,
+    *,
+    key: KeysOption = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """List what keystead access has granted."""
+    from keystead.admin.iam.access import AccessOptions, list_access
+
+    options = AccessOptions(data=data, keys=tuple(key or ()), region=region, ca_bundle=ca_bundle)
+    raise typer.Exit(list_access(name, options, as_json=as_json))
+
+
+@app.command()
+def revoke(
+    name: NameArgument,
+    *,
+    key: KeysOption = None,
+    job: Annotated[
+        list[Job] | None, typer.Option("--job", metavar="JOB", help="Revoke only this job. Can be repeated.")
+    ] = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Revoke access to keys. Without --key and --job, revoke all jobs and delete the user's access keys."""
+    from keystead.admin.iam.access import AccessOptions, revoke_access
+
+    options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)
+    raise typer.Exit(revoke_access(name, options, as_json=as_json))

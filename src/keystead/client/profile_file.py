@@ -1,0 +1,94 @@
+"""The file that ``keystead access grant`` writes: an AWS configuration file with one complete profile."""
+
+import configparser
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.errors import FormatError
+
+PROFILE_NAME_PATTERN: Final = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
+_VALUE_PATTERN: Final = re.compile(r"[!-~]+")
+_SERVICE_PATTERN: Final = re.compile(r"\s*endpoint_url\s*=\s*(\S+)\s*")
+_CERTIFICATES_SETTING: Final = "keystead_ca_certificates"
+"""AWS clients ignore this setting. It takes the certificates to another computer, where ``ca_bundle`` is no use."""
+
+
+class Profile(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a client needs to reach Keystead. ``repr`` omits the secret."""
+
+    name: str
+    region: str
+    endpoint: str
+    services: Mapping[str, str]
+    """The URLs of the AWS services that ``endpoint`` does not serve, such as ``sts``."""
+    certificates: bytes
+    """The certificate authorities to trust, as PEM; empty for the public ones."""
+    access_key_id: str
+    secret_access_key: str
+
+    def __repr__(self) -> str:
+        return f"Profile({self.name})"
+
+
+def format_profile_file(profile: Profile, ca_bundle: Path) -> str:
+    """Return a file that works as ``AWS_CONFIG_FILE``, and that ``parse_profile_file`` reads."""
+    extra = format_access_key(profile)
+    if profile.certificates:
+        extra += f"{_CERTIFICATES_SETTING} = {b64encode(profile.certificates).decode()}\n"
+    return format_configuration(profile, ca_bundle, extra)
+
+
+def format_access_key(profile: Profile) -> str:
+    """Return the settings that belong in the AWS credentials file."""
+    return f"aws_access_key_id = {profile.access_key_id}\naws_secret_access_key = {profile.secret_access_key}\n"
+
+
+def format_configuration(profile: Profile, ca_bundle: Path, extra: str = "") -> str:
+    """Return the sections for the AWS configuration file, with the lines ``extra`` in the profile's section."""
+    # The endpoint applies to all services, so that no client sends this profile's requests to AWS.
+    text = f"[profile {profile.name}]\nregion = {profile.region}\nendpoint_url = {profile.endpoint}\n{extra}"
+    if profile.certificates:
+        text += f"ca_bundle = {ca_bundle}\n"
+    if profile.services:
+        text += f"services = keystead-{profile.name}\n\n[services keystead-{profile.name}]\n"
+        text += "".join(f"{service} =\n  endpoint_url = {url}\n" for service, url in profile.services.items())
+    return text
+
+
+def parse_profile_file(text: str) -> Profile:
+    """Return the profile in a file; raises FormatError.
+
+    Only the settings that Keystead writes are read. The file comes from someone else, and a setting such as
+    ``credential_process`` would run that person's command.
+    """
+    parser = configparser.RawConfigParser()
+    try:
+        parser.read_string(text)
+        (section,) = (name for name in parser.sections() if name.startswith("profile "))
+        settings = parser[section]
+        services = parser[f"services {settings['services']}"] if "services" in settings else {}
+        return Profile(
+            name=_match(PROFILE_NAME_PATTERN, section.removeprefix("profile "))[0],
+            region=_match(_VALUE_PATTERN, settings["region"])[0],
+            endpoint=_match(_VALUE_PATTERN, settings["endpoint_url"])[0],
+            services={
+                name: _match(_SERVICE_PATTERN, services[name])[1] for name in ("sts", "iam", "s3") if name in services
+            },
+            certificates=b64decode(settings.get(_CERTIFICATES_SETTING, ""), validate=True),
+            access_key_id=_match(_VALUE_PATTERN, settings["aws_access_key_id"])[0],
+            secret_access_key=_match(_VALUE_PATTERN, settings["aws_secret_access_key"])[0],
+        )
+    except (configparser.Error, KeyError, ValueError):  # their messages can quote the secret
+        raise FormatError("it does not contain exactly one complete profile") from None
+
+
+def _match(pattern: re.Pattern[str], text: str) -> re.Match[str]:
+    match = pattern.fullmatch(text)
+    if match is None:
+        raise ValueError
+    return match
