@@ -16,6 +16,7 @@ import msgspec
 
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
@@ -26,7 +27,7 @@ from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
-from keystead.host import data_directory, service_names, terminal
+from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_time, parse_duration
