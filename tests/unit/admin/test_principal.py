@@ -101,7 +101,7 @@ def test_a_policy_on_root_applies_to_the_account_until_a_put_omits_it(shell: She
 def test_a_default_key_stays_until_the_next_put(shell: Shell) -> None:
     """Like policies and tags."""
     assert shell.run_for_json("put", "user/alice", "--default-key", "alias/general")["default_key"] == "alias/general"
-    assert shell.run_for_exit_status("put", "user/alice", "--default-key", "general") == ExitStatus.USAGE
+    assert shell.run_for_exit_status("put", "user/alice", "--default-key", "no name") == ExitStatus.USAGE
     assert shell.run_for_json("list")[1]["default_key"] == "alias/general"
     assert not shell.run_for_json("put", "user/alice")["default_key"]
 

@@ -4,9 +4,10 @@ import asyncio
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyTransaction
-from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
+from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE, WorkItem, WorkItemResult
 from keystead.errors import RepositoryUnavailable
 from tests.simulators.loop import simulate
 from tests.unit.services.frontend import fakes
@@ -119,5 +120,17 @@ def test_emergency_mode_describes_keys_but_does_not_encrypt(begins: str) -> None
         assert (await front_end.call("DescribeKey", json.dumps({"KeyId": KEY}).encode())).status == 200
         assert (await front_end.call(*make_encrypt_request(KEY))).status == 500, "the record is cached now"
         assert len(front_end.modules.asked) == 1
+
+    simulate(script)
+
+
+@pytest.mark.parametrize("is_standby_read", [False, True])
+def test_an_outdated_record_counts_as_rolled_back_only_if_the_primary_returned_it(*, is_standby_read: bool) -> None:
+    async def script() -> None:
+        front_end, standbys = await make_front_end_with_standby()
+        standbys.is_read = is_standby_read
+        front_end.modules.answer = lambda item: replace(fakes.make_success(item, b""), code=OUTDATED_RECORDS_ERROR_CODE)
+        body = (await front_end.call(*make_encrypt_request(KEY))).body
+        assert (b"ThrottlingException" if is_standby_read else b"KMSInternalException") in body
 
     simulate(script)
