@@ -8,10 +8,20 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from keystead.admin.backup import continuous, from_target, setup, single, writer
-from keystead.errors import ForbiddenError, OperatorError, SealError
+from keystead.errors import OperatorError, SealError, SignatureError
+from keystead.primitives.digest import require_equal
 from keystead.services.security_module import backup_proof
 
-FORGED = ForbiddenError("forged", "use another copy")
+
+def fake_verification(*digests):
+    """Return a function whose successive calls accept only the digest ``genuine``."""
+    remaining = iter(digests)
+
+    def verify(*_):
+        require_equal(b"genuine", next(remaining))
+        return Mock()
+
+    return verify
 
 
 def replace_names(monkeypatch, module, *names):
@@ -30,25 +40,26 @@ def write_backup(monkeypatch, tmp_path):
     return lambda digest: run(tmp_path, Mock(), "id", Mock(domain_digest=digest), io.BytesIO(), -1)
 
 
-@pytest.mark.parametrize("outcomes", [[FORGED, Mock()], [Mock(), FORGED]], ids=["host", "copy"])
-def test_the_writer_refuses_a_forged_domain(write_backup, outcomes):
-    writer.create.verify_domain.side_effect = outcomes
-    with pytest.raises(ForbiddenError):
-        write_backup(b"genuine")
+@pytest.mark.parametrize("digests", [(b"forged", b"genuine"), (b"genuine", b"forged")], ids=["host", "copy"])
+def test_the_writer_refuses_a_forged_domain(write_backup, digests):
+    writer.create.verify_domain.side_effect = fake_verification(*digests)
+    with pytest.raises(SignatureError):
+        write_backup(b"other")
 
 
 def test_the_writer_writes_nothing_for_another_state_of_the_domain(write_backup):
     assert write_backup(b"other") == writer.WriterReport()
 
 
-@pytest.mark.parametrize("outcomes", [[FORGED, Mock()], [Mock(), FORGED]], ids=["host", "copy"])
-def test_a_single_backup_refuses_a_forged_domain(monkeypatch, tmp_path, outcomes):
+@pytest.mark.parametrize("digests", [(b"forged", b"genuine"), (b"genuine", b"forged")], ids=["host", "copy"])
+def test_a_single_backup_refuses_a_forged_domain(monkeypatch, tmp_path, digests):
     replace_names(
         monkeypatch, single, "create", "writer", "commands", "create_scratch", "open_directory", "disable_memory_dumps"
     )
     replace_names(monkeypatch, single, "recovery_keys", "setup")
-    single.create.verify_domain.side_effect = outcomes
-    with pytest.raises(ForbiddenError, match="forged"):
+    single.create.build_manifest.side_effect = AssertionError("the backup went on")
+    single.create.verify_domain.side_effect = fake_verification(*digests)
+    with pytest.raises(SignatureError):
         single.take_encrypted_backup(tmp_path, tmp_path, tmp_path, None, root_slots=False, as_json=False)
 
 
@@ -91,6 +102,6 @@ def test_a_proof_reports_a_swapped_record_and_a_key_that_does_not_decrypt(monkey
 
 def test_a_backup_that_decrypts_is_verified_before_it_is_restored(monkeypatch, tmp_path):
     replace_names(monkeypatch, from_target, "encrypted_file", "commands", "show_progress", "format_time")
-    from_target.commands.verify_unpacked_backup.side_effect = FORGED
-    with pytest.raises(ForbiddenError, match="forged"):
+    from_target.commands.verify_unpacked_backup.side_effect = fake_verification(b"forged")
+    with pytest.raises(SignatureError):
         from_target._unpack_first_intact([Mock()], tmp_path, None, [])  # noqa: SLF001

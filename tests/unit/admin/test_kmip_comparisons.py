@@ -6,7 +6,8 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 import pytest
 
 from keystead.admin.kmip import import_objects
-from keystead.errors import ServiceError
+from keystead.errors import SignatureError
+from keystead.primitives.digest import require_equal
 from keystead.services.kmip.object_store import KmipCaller, KmipObjectStore
 
 
@@ -24,6 +25,8 @@ def test_a_copy_with_other_key_material_differs(monkeypatch, copied):
 
 
 def test_an_unknown_certificate_identifies_no_client():
-    store = Mock(_users={}, authenticate=AsyncMock(side_effect=ServiceError("UnrecognizedClientException")))
-    with pytest.raises(ServiceError):
+    store = Mock(
+        _users={}, authenticate=AsyncMock(side_effect=lambda caller: require_equal(b"known", caller.fingerprint))
+    )
+    with pytest.raises(SignatureError):
         asyncio.run(KmipObjectStore.identify(store, KmipCaller(b"unknown", "127.0.0.1")))

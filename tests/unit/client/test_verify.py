@@ -10,7 +10,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from keystead.cli.app import run_cli
 from keystead.client import signatures
+from keystead.errors import ServiceError, SignatureError
 from keystead.host.terminal import ExitStatus
+from keystead.primitives.digest import require_equal, sha256
 
 
 @pytest.mark.parametrize(
@@ -33,6 +35,16 @@ def test_only_a_checked_signature_is_valid(tmp_path, monkeypatch, arguments, sta
     for name in ("signed", "other"):
         Path(name).write_text(name)
     metadata = {"Arn": "arn", "KeyUsage": "SIGN_VERIFY", "SigningAlgorithms": ["ECDSA_SHA_256"]}
-    client = Mock(**{"request.return_value": {"KeyMetadata": metadata, "SignatureValid": False}})
+
+    def respond(operation, **members):
+        if operation == "DescribeKey":
+            return {"KeyMetadata": metadata}
+        try:
+            require_equal(sha256(b"signed"), members["Message"])
+        except SignatureError:
+            raise ServiceError("KMSInvalidSignatureException") from None
+        return {"SignatureValid": True}
+
+    client = Mock(request=respond)
     monkeypatch.setattr(signatures, "connect", lambda _: nullcontext(client))
     assert run_cli(["verify", *arguments.split(), "--signature", "signature"]) == status
