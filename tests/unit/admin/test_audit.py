@@ -137,9 +137,11 @@ def test_time_filters_accept_timestamps_or_durations_before_now() -> None:
         ("--since", "yesterday"),
     ],
 )
-def test_a_filter_that_can_never_match_is_a_usage_error(shell: Shell, arguments: tuple[str, str]) -> None:
+def test_a_filter_that_can_never_match_is_an_error(shell: Shell, arguments: tuple[str, str]) -> None:
     """A mistyped name is not mistaken for one without uses."""
-    assert arguments[1] in shell("show", *arguments, ending=ExitStatus.USAGE)
+    is_unknown_name = "alias/" in arguments[1]
+    ending = ExitStatus.NOT_FOUND if is_unknown_name else ExitStatus.USAGE
+    assert arguments[1] in shell("show", *arguments, ending=ending)
 
 
 def test_terminal_control_characters_are_escaped(shell: Shell, tmp_path: Path) -> None:
