@@ -25,8 +25,7 @@ from tests.simulators.invariants import check_invariants
 from tests.simulators.loop import HorizonPassed
 
 SEEDS = (*range(1, 7), 26)
-"""A stale cache shows in few histories, such as the last, because the modules reject most stale records."""
-"""Histories to try until one of them shows the mistake."""
+"""Histories to try until one of them shows the mistake. Only the last shows a stale cache."""
 
 Break = Callable[[pytest.MonkeyPatch], None]
 
