@@ -35,7 +35,11 @@ def create(  # noqa: PLR0913, options of a command
     ] = None,
     usage: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Key usage, such as SIGN_VERIFY.", show_default="the spec's only usage"),
+        typer.Option(
+            metavar="NAME",
+            help="Key usage, such as SIGN_VERIFY. Not needed if the spec has only one.",
+            show_default="ENCRYPT_DECRYPT",
+        ),
     ] = None,
     policy: Annotated[
         Path | None,
