@@ -71,7 +71,7 @@ class Operator:
         self.host.stop()
         result = self.host.run(command)
         self.host = Host(self.folder / command.rpartition("--data ")[2])
-        self.host.start()
+        self.host.start_restored()
         return result.stdout + result.stderr
 
     def follow_status(self) -> dict:
@@ -120,7 +120,7 @@ class Operator:
         empty = Host(self.choose_directory())
         try:
             empty.run(f"keystead restore {source} --data {empty.data}")
-            empty.start()
+            empty.start_restored()
             assert empty.try_to_decrypt(self.expected) == self.expected
             assert "rolled back" not in str(empty.read_status()["problems"])
         except AssertionError as error:

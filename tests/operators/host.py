@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from keystead.host.data_directory import locate_repository
-from tests.acceptance.probes import get_outcome
+from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import ON_POSTGRESQL, Service, get_postgresql_server, modify_repository
 from tests.forking.programs import get_keystead_command
 
@@ -38,6 +38,11 @@ class Host:
         self.service = Service(self.data, environment=environment)
         self.kms = self.service.create_client()
         self._impatient_kms = self.service.create_client(retries={"total_max_attempts": 1})
+
+    def start_restored(self) -> None:
+        """Start, and wait for the modules: until it has installed a replayed rotation, a module rejects requests."""
+        self.start()
+        wait_until(lambda: {module["state"] for module in self.read_status()["modules"]} == {"live"})
 
     def stop(self) -> None:
         service, self.service = self.service, None
