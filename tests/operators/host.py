@@ -42,6 +42,9 @@ class Host:
     def start_restored(self) -> None:
         """Start, and wait for the modules: until it has installed a replayed rotation, a module rejects requests."""
         self.start()
+        self.wait_for_modules()
+
+    def wait_for_modules(self) -> None:
         wait_until(lambda: {module["state"] for module in self.read_status()["modules"]} == {"live"})
 
     def stop(self) -> None:

@@ -6,6 +6,7 @@ from random import Random  # noqa: TID251 - seeded
 
 from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import ON_POSTGRESQL, modify_repository, query_repository
 from tests.operators.advice import READABLE, REVOKED, Operator, find_commands
 from tests.operators.host import Host
@@ -42,7 +43,7 @@ class History:
         self.operator.follow(command)
 
     def encrypt(self) -> bytes:
-        key = self.host.kms.create_key()["KeyMetadata"]["KeyId"]
+        key = retry_until_success(self.host.kms.create_key)["KeyMetadata"]["KeyId"]
         blob = self.host.kms.encrypt(KeyId=key, Plaintext=b"payroll")["CiphertextBlob"]
         self.keys[blob] = key
         self.operator.expected[blob] = READABLE
@@ -65,6 +66,8 @@ class History:
         self.host.run("keystead rotation begin")
         self.host.run("keystead rotation status --follow")
         # Without the usual minute before the retirement, services first have to renew their sessions.
+        # One module can still accept an old session while the other rejects it.
+        self.host.wait_for_modules()
         wait_until(lambda: get_outcome(self.host.kms.generate_random, NumberOfBytes=1) == READABLE)
         self.encrypt()
 
