@@ -76,7 +76,7 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     assert "plans" not in run(decrypt, None)
     assert "stays valid" in run(f"access grant {user} --key {key} --allow decrypt")
     wait_until(lambda: "plans" in run(decrypt, None))
-    # Other tests create administrators, who have access to every key.
+    # Other tests grant access that covers every key.
     (listed,) = [entry for entry in json.loads(run(f"access list --key {key} --json")) if user in str(entry)]
     assert (listed["name"], listed["jobs"]) == (key, ["encrypt", "decrypt"])
     run(f"access revoke {user} --key other-{key}", ExitStatus.NOT_FOUND)
