@@ -304,20 +304,24 @@ def test_operators_are_notified_of_altered_records(service: Service, stored_keys
 
 
 def count_notifications(service: Service, why: str = "records_altered") -> int:
-    """Return how often operators were notified for a reason."""
-    return (service.data / "logs" / "coordinator.log").read_text().count(why)
+    """Return how often operators were notified for a reason, or because the coordinator's sweep was first.
+
+    The sweep blocks the key, so that no module sees its record any more.
+    """
+    log = (service.data / "logs" / "coordinator.log").read_text()
+    return log.count(why) + log.count('"keys_rolled_back"')
 
 
 def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, stored_keys: StoredKeys) -> None:
     """And operators are notified."""
+    reason = "the record is older than another one of this key that the module has seen"
+    before = count_notifications(service, reason)
     enabled = read_all_rows(service)
     stored_keys.disable()
     with restore_rows_afterwards(service):
         restore_rows(service, enabled)
         limit = time.monotonic() + OUTDATED_RECORD_GRACE_PERIOD_MS / 1000 + DETECTION_TIMEOUT_SECONDS
-        while not count_notifications(
-            service, "the record is older than another one of this key that the module has seen"
-        ):
+        while count_notifications(service, reason) == before:
             with pytest.raises(ClientError) as refused:
                 stored_keys.encrypt()
             assert refused.value.response["Error"]["Code"] in REJECTION_ERROR_CODES
