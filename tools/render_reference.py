@@ -52,6 +52,29 @@ destination. RewrapObject is a Keystead extension: `POST /BUCKET/KEY?rewrap`, or
 A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies RewrapObject. RewrapObject cannot move a locked
 object version to another KMS key.
 
+As in Amazon S3:
+
+- Objects under `alias/aws/s3` require only `s3:` permissions, also in session policies and permissions boundaries. A
+  service control policy must also allow `kms:GenerateDataKey` and `kms:Decrypt`.
+- A request for a missing object returns 404 if the caller has `s3:ListBucket`, and 403 otherwise.
+- The root user of the bucket's owner can always read, replace and delete the bucket policy, unless a service control
+  policy denies that.
+- CreateBucket with Object Lock also needs s3:PutBucketObjectLockConfiguration and s3:PutBucketVersioning.
+
+## Clients
+
+| Client | Configuration |
+|---|---|
+| AWS CLI, boto3 | Set the environment variables that `keystead env` prints |
+| AWS CLI and boto3, for presigned URLs | Select Signature Version 4: `aws configure set default.s3.signature_version s3v4`, or `Config(signature_version="s3v4")` |
+| AWS SDK for JavaScript v3 | Set the environment variables from `keystead env`, and `forcePathStyle: true` |
+| s3fs and minio for Python | Pass the endpoint: `client_kwargs={"endpoint_url": ...}` for s3fs, or `endpoint` and `secure=False` for minio |
+| rclone | Define a remote of type `s3` with the provider `Other` |
+| s3cmd | Pass `--host` and `--host-bucket`. If you do not use TLS, add `--no-ssl` |
+| restic | `restic -r "s3:$AWS_ENDPOINT_URL_S3/documents/backup" init` |
+| pyarrow | Use `S3FileSystem(endpoint_override="127.0.0.1:7680", scheme="http", region="us-east-1")`. pyarrow reads Parquet files with range requests |
+| docker-registry | Configure `storage.s3` with `region`, `regionendpoint` and `forcepathstyle: true`. If you do not use TLS, add `secure: false` |
+
 ## Conditions
 
 Bucket policies and the policies of users, roles and accounts can use these condition keys:
@@ -94,7 +117,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Length of object keys | at most 1,024 bytes, in which `/`, `.`, `[` and `\\` count twice |
 | Parts of a multipart upload | at most 9,999 |
 | ETag | the ETag of the encrypted object; the suffix `-0` tells clients that it is not the MD5 of the content |
-| Checksums | verified on upload, but never returned, not even by GetObjectAttributes; downloads are verified by authenticated encryption. The checksums in CompleteMultipartUpload are verified once the upgrade from version 0.2.0 is finished |
+| Checksums | verified on upload, but never returned, not even by GetObjectAttributes; downloads are verified by authenticated encryption |
 | Owners in listings | omitted |
 | A revoked session | `InvalidToken`, like a malformed session token. In AWS, sessions are revoked with a policy, which gives `AccessDenied` |
 | Keys with control characters | listed correctly by ListObjects. If the object store is SeaweedFS, listings of versions and uploads show `�` for these characters, and a page of versions that ends with such a key makes the next page skip entries: do not use these keys in versioned buckets |
@@ -103,7 +126,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Lifecycle rules with the object store of `keystead up` | run once an hour; a rule with a transition is rejected, because that store has no storage classes |
 | Disk space with the object store of `keystead up` | the space of deleted objects is reclaimed within 15 minutes, once they make up a third of a volume file. With less than 1 % of the disk free, the store accepts no more objects and reclaims only the space of deleted buckets: empty and delete a bucket, or free space elsewhere. If the disk was completely full, `keystead up` restarts the store once there is space again |
 | Default encryption | GetBucketEncryption returns the rule that was set, or else `aws:kms` with `alias/aws/s3`. Objects always report `aws:kms`, because clients would otherwise compare the ETag with an MD5. `BucketKeyEnabled` and `BlockedEncryptionTypes` have no effect |
-| Public access block | a new bucket has none, and accounts have none. Anonymous requests are always rejected, so it concerns only [policies that admit every account](../how-to/store-objects.md#block-public-policies) |
+| Public access block | a new bucket has none, and accounts have none. Anonymous requests are always rejected, so it concerns only [policies that admit every account](../how-to/store-objects.md#block-public-policies). `BlockPublicAcls` and `IgnorePublicAcls` have no effect |
 | CORS | a web page can read only the responses that the bucket's CORS rules allow. If the bucket has no rules, a page can read no response |
 | Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
 | A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |

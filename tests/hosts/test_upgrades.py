@@ -79,7 +79,7 @@ def list_running_program_directories(host: Machine) -> set[str]:
 
 
 def upgrade(site: Site, load: Load, host: Machine) -> None:
-    _, installing, upgrading, *_ = pages.read_commands(PAGE, "Upgrade without a pause")
+    installing, _, upgrading, *_ = pages.read_commands(PAGE, "Under systemd")
     site.type_command(host, f"cd {images.CHECKOUT} && {installing}")
     with load.report_errors(f"{host.name} is upgraded"):
         site.type_command(host, upgrading)
@@ -101,7 +101,7 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
     first, second, third = hosts = set_up_hosts_with_old_release(
         site, images.build_release_image(tmp_path / "disk", image)
     )
-    checking, _, _, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
+    _, checking, _, showing, finishing = pages.read_commands(PAGE, "Under systemd")
     going_back, undoing, *_ = pages.read_commands(PAGE, "Go back")
     old = Ciphertext(site)
     with run_load(site) as load:
@@ -131,7 +131,7 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
         with load.report_errors("the upgrade is finished"):
             site.type_command(second, find_printed_command(second.try_run(showing).stdout, finishing) + " --yes")
         assert "was finished" in third.try_run(going_back).stdout
-        site.type_command(first, replacing)
+        site.type_section(first, PAGE, "From version 0.2 or earlier")
     for one in (old, mixed, new):
         one.require_decrypted()
 
@@ -175,6 +175,24 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
         one.require_decrypted()
 
 
+def test_hosts_with_their_own_database_skip_a_version(site: Site, image: Disk, tmp_path: Path) -> None:
+    own_database.set_up_three_hosts(site, images.build_release_image(tmp_path / "disk", image, release="3"))
+    old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
+    installing, checking, *_, finishing = pages.read_commands(PAGE, "Under systemd")
+    skipping = pages.read_commands(PAGE, "Skip versions under systemd")
+    for command in (f"cd {images.CHECKOUT} && {installing}", checking, *skipping):
+        for standing in ("standby", "synchronous", "primary"):
+            site.type_command(servers[standing], command)
+    for host in site.hosts.values():
+        wait_for_status(host, "4, 4 of them live")
+        assert "/opt/keystead" not in list_running_program_directories(host)
+    primary = own_database.wait_for_healthy_cluster(site)["primary"]
+    retry_until_success(lambda: site.type_command(primary, f"{finishing} --yes"))
+    own_database.wait_for_service_users(site)
+    for one in (old, Ciphertext(site)):
+        one.require_decrypted()
+
+
 def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: Site, tmp_path: Path) -> None:
     released = ReleasedInstallation(FIRST_RELEASE, tmp_path)
     host = site.create_machine("host-a")
@@ -182,10 +200,10 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
     host.run(MANUAL_INSTALL_SCRIPT)
     site.type_section(host, PAGE, "From version 0.1.0 under systemd")
-    *_, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
+    *_, showing, finishing = pages.read_commands(PAGE, "Under systemd")
     wait_for_status(host, "2, 2 of them live")
     site.type_command(host, find_printed_command(host.try_run(showing).stdout, finishing) + " --yes")
-    site.type_command(host, replacing)
+    site.type_section(host, PAGE, "From version 0.2 or earlier")
     region = next(iter(released.then["keys"]))
     calls = [one for one in released.then["calls"] if one["region"] == region]
     with host.network.enter():

@@ -19,6 +19,15 @@ DOCUMENTS = sorted([*ROOT.glob("*.md"), *(path for folder in DIRECTORIES for pat
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 EXTERNAL_LINK_PREFIXES = ("https://", "mailto:")
+PATH_TO_PRODUCTION = (
+    "README.md",
+    "docs/tutorial/first-five-minutes.md",
+    "docs/how-to/production.md",
+    "docs/how-to/disk-encryption.md",
+    "docs/how-to/install.md",
+    "docs/how-to/upgrade.md",
+)
+MAX_WORDS_TO_PRODUCTION = 6_000
 
 
 def strip_fenced_code(text: str) -> str:
@@ -64,6 +73,12 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
     index = ROOT / "docs" / folder / "README.md"
     pages = [page.name for page in index.parent.glob("*.md") if page != index]
     assert sorted(target for target in LINK.findall(index.read_text()) if "/" not in target) == sorted(pages)
+
+
+def test_the_path_from_the_readme_to_production_is_short() -> None:
+    """Counts every page that a reader must open on the way, in full."""
+    assert set(PATH_TO_PRODUCTION[1:3]) <= set(LINK.findall((ROOT / "README.md").read_text()))
+    assert sum(len((ROOT / page).read_text().split()) for page in PATH_TO_PRODUCTION) <= MAX_WORDS_TO_PRODUCTION
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)

@@ -259,7 +259,7 @@ IDENTITY_STORE_UPGRADED_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
-    "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under the single key of version 0.2",
+    "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under a single fixed key",
 )
 IDENTITY_STORE_ROLLBACKS_METRIC: Final = _define_metric(
     "authentication service",
