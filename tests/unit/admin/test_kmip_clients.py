@@ -4,6 +4,7 @@ import json
 import ssl
 import stat
 import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -212,9 +213,27 @@ def test_version_0_3_can_read_the_store_until_the_upgrade_is_finished(capsys):
     publish_data_format_level(HostDisk(DATA / "domain", public=True), 3)
     assert run_kmip_command("add-client", "nas", "--output", "nas") != 0
     assert "upgrade finish" in capsys.readouterr().err
-    assert list(Path("nas").iterdir()) == []
+    assert not Path("nas").exists()
     (root,) = msgpack.decode(encode_store(open_store().current))[0]
     assert len(root) == 13
+
+
+def test_the_files_are_written_and_removed_as_the_user_who_runs_the_command(monkeypatch):
+    """Root acts as the service's user to change the store, and that user can write nothing in root's home."""
+
+    @contextmanager
+    def act_as_owner(_directory):
+        present.append(Path("new/nas/client.key").exists())
+        yield
+        present.append(Path("new/nas/client.key").exists())
+
+    present = []
+    monkeypatch.setattr("keystead.admin.iam.principals.act_as_owner", act_as_owner)
+    assert run_kmip_command("renew", "root", "--output", "new/nas") != 0
+    assert not Path("new").exists()
+    present.clear()
+    assert run_kmip_command("add-client", "nas", "--output", "new/nas") == 0
+    assert present == [True, True]
 
 
 def test_the_audit_trail_names_the_fingerprint():

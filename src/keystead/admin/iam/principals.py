@@ -449,6 +449,11 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
     with ExitStack() as stack:
         with suppress(PermissionError):  # a container may forbid it, which the next line reports
             stack.enter_context(act_as_owner(owned))
+        if os.getuid() == 0 and not os.access(owned, os.F_OK, effective_ids=True):
+            raise errors.ForbiddenError(
+                f"root uses {directory} as its owner, who may not enter the directories above it",
+                f"move {data} to a directory that this user may enter; if it is only a copy, you can give it to root",
+            )
         safe_paths.require_own_directory(owned)
         yield system.HostDisk(directory)
 

@@ -87,7 +87,11 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         _reject_server_certificate(authority, certificate)
         contents[CA_CERTIFICATE_FILE] = authority
         contents[BUNDLE_FILE] = authority + chain
-    with lock_identity_store(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials:
+    # The files come first, because root acts as the service's user while the store is locked.
+    with (
+        _write_files(options.output, contents) as paths,
+        lock_identity_store(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials,
+    ):
         identities = credentials.identities
         arn = _resolve_client(identities, name)
         if not is_renewal:
@@ -96,8 +100,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
             raise NotFoundError(f"{arn} has no certificate to renew", "use keystead kmip add-client")
         identities = client_certificates.add_certificate(identities, arn, certificate, now)
         _reject_conflicting_certificate(identities, certificate)
-        with _write_files(options.output, contents) as paths:
-            credentials.replace_identities(identities)
+        credentials.replace_identities(identities)
     user = principals.find_identity(identities, arn)
     fields = msgspec.structs.asdict(_build_report(user, certificate, now))
     report = RegistrationReport(**fields, files=[*map(str, paths.values())], host=server.host, port=server.port)
@@ -248,6 +251,7 @@ def _reject_conflicting_certificate(identities: Identities, added: ClientCertifi
 def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Iterator[dict[str, Path]]:
     """Write the client's key and certificate files, and delete them again if the ``with`` block fails."""
     written: dict[str, Path] = {}
+    new_directories = [path for path in (directory, *directory.parents) if not path.exists()] if directory else []
     try:
         if directory is not None:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -259,6 +263,9 @@ def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Itera
         for path in written.values():
             with suppress(OSError):
                 path.unlink()
+        for path in new_directories:
+            with suppress(OSError):
+                path.rmdir()
         raise
 
 
