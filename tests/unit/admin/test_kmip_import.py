@@ -86,6 +86,13 @@ def test_states_dates_and_indexes_are_kept_and_the_source_is_only_read():
     assert old.operations == {Operation.GET, Operation.GET_ATTRIBUTES}
 
 
+def test_a_copy_with_other_key_material_differs():
+    old, new = Server(), Server()
+    key = old.client.store(kmip.make_register_item(kmip.AES_256, b"a" * 32))
+    assert new.client.store(kmip.make_register_item(kmip.AES_256, b"b" * 32)) == key
+    assert import_object(old, new, key).problems == ["Keystead has an object with this ID and another value"]
+
+
 def test_whatever_is_missing_or_differs_is_reported():
     old, new = Server(), Server()
     clash, named = (old.client.store(kmip.make_create_item(make_attribute("Name", name))) for name in "ab")

@@ -616,3 +616,9 @@ def test_an_unknown_client_cannot_search_even_for_an_impossible_name(site) -> No
     with pytest.raises(errors.ServiceError) as refused:
         asyncio.run(site.store.find(stranger, ""))
     assert refused.value.code == "UnrecognizedClientException"
+
+
+def test_an_unknown_certificate_identifies_no_client(site) -> None:
+    with pytest.raises(errors.ServiceError) as refused:
+        asyncio.run(site.store.identify(KmipCaller(b"s" * 32, "192.0.2.7")))
+    assert refused.value.code == "UnrecognizedClientException"
