@@ -1,6 +1,6 @@
 """KMIP against a real installation: PyKMIP's client, and replays of what clients that cannot run here send.
 
-The replays follow the clients' public source code, their documentation, and other servers' descriptions of them.
+docs/reference/kmip.md says what each replay rests on.
 """
 
 import json
@@ -69,21 +69,34 @@ def test_pykmip_uses_keys_secrets_and_pairs_in_every_version(files):
 
 
 def test_replay_of_vsphere(client):
+    """The fields, their order and the batch item IDs are those in a recording of vCenter 7.0.3."""
+
+    def make_item(operation, *fields, number=1):
+        return make_batch_item(operation, *fields, item_id=b"QLKC" + number.to_bytes(4, "little"))
+
     client.version = V1_1
     assert V1_1.to_item() in client.call(make_batch_item(Operation.DISCOVER_VERSIONS)).fields
-    assert client.call(make_query(1, 2, 3)).require(Tag.VENDOR_IDENTIFICATION).as_text() == "Keystead"
-    key = client.store(kmip.make_create_item(make_attribute("Cryptographic Usage Mask", 12)))
-    assert client.get_attributes(key, "x-Product") == {}
-    custom = {"x-Product_Version": "8.0.3", "x-Vendor": "VMware, Inc.", "x-Product": "VMware vSphere"}
+    server = client.call(make_item(Operation.QUERY, ttlv.build_enumeration_item(Tag.QUERY_FUNCTION, 3)))
+    assert server.require(Tag.VENDOR_IDENTIFICATION).as_text() == "Keystead"
+    template = ttlv.build_structure_item(
+        Tag.TEMPLATE_ATTRIBUTE,
+        make_attribute("Cryptographic Algorithm", Algorithm.AES),
+        make_attribute("Cryptographic Usage Mask", 12),
+        make_attribute("Cryptographic Length", 256),
+    )
+    object_type = ttlv.build_enumeration_item(Tag.OBJECT_TYPE, ObjectType.SYMMETRIC_KEY)
+    key = make_unique_identifier(client.store(make_item(Operation.CREATE, object_type, template)))
+    get_version = make_item(Operation.GET_ATTRIBUTES, key, *kmip.make_attribute_names("x-Product_Version"))
+    assert client.call(get_version).fields == (key,)
+    custom = {"x-Product_Version": "7.0.3 build-19480866", "x-Vendor": "VMware, Inc.", "x-Product": "VMware vSphere"}
     batch = [
-        make_batch_item(
-            Operation.ADD_ATTRIBUTE, make_unique_identifier(key), make_attribute(name, value), item_id=name.encode()
-        )
-        for name, value in custom.items()
+        make_item(Operation.ADD_ATTRIBUTE, key, make_attribute(name, value), number=number)
+        for number, (name, value) in enumerate(custom.items(), 1)
     ]
-    assert [(result.reason, result.item_id.decode()) for result in client.send(*batch)] == [(None, n) for n in custom]
-    assert client.get_attributes(key, *custom) == custom
-    assert len(client.get(key)) == 32
+    item_ids = [item.require(Tag.UNIQUE_BATCH_ITEM_ID).as_bytes() for item in batch]
+    assert [(result.reason, result.item_id) for result in client.send(*batch)] == [(None, one) for one in item_ids]
+    assert client.get_attributes(key.as_text(), *custom) == custom
+    assert len(kmip.read_material(client.call(make_item(Operation.GET, key)))) == 32
 
 
 def test_replay_of_synology_with_a_connection_for_each_operation(files):
@@ -214,8 +227,24 @@ def test_replay_of_fortigate_with_credentials_and_a_template_in_locate(client):
     authentication = ttlv.build_structure_item(
         0x42000C, ttlv.build_structure_item(0x420023, ttlv.build_enumeration_item(0x420024, 1), user)
     )
-    template = ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, make_attribute("Name", "tunnel-2"))
-    assert client.locate(template, version=V1_0, header=[authentication]) == keys[1:]
+    header = [authentication, ttlv.build_boolean_item(0x420010, value=True)]  # Batch Order Option
+
+    def send(operation, *payloads):
+        items = [make_batch_item(operation, *fields, item_id=b"%d" % n) for n, fields in enumerate(payloads)]
+        return [result.payload for result in client.send(*items, version=V1_0, header=header)]
+
+    limit = ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, 1)
+    searches = [
+        (limit, ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, make_attribute("Name", name)))
+        for name in ("tunnel-2", "tunnel", "tunnel-1")
+    ]
+    located = send(Operation.LOCATE, *searches)
+    assert [kmip.read_identifiers(payload) for payload in located] == [keys[1:], [], keys[:1]]
+    fetched = send(Operation.GET, *[[make_unique_identifier(key)] for key in keys])
+    assert [kmip.read_material(payload) for payload in fetched] == [client.get(key) for key in keys]
+    # The reference says that a tunnel which needs such a key does not work.
+    hmac_sha_1 = kmip.make_create_item(algorithm=7, bits=160)
+    assert client.call_for_result_reason(hmac_sha_1) == Reason.FEATURE_NOT_SUPPORTED
 
 
 def test_a_disabled_key_is_located_and_described_but_not_returned(kmip_service, client):
