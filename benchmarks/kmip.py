@@ -13,10 +13,11 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
+import psutil
 import uvloop
 
 from benchmarks.report import Figure, Options
-from benchmarks.service import run_temporary_keystead
+from benchmarks.service import find_processes, run_temporary_keystead
 from keystead.core.kmip import ttlv
 from keystead.core.kmip.constants import ObjectType, Operation, Tag
 from keystead.core.kmip.messages import MAX_BATCH_ITEMS, V1_0
@@ -57,11 +58,21 @@ def _measure_listings(options: Options) -> list[Figure]:
         for count in sorted({min(count, options.keys) for count in _LISTED_OBJECT_COUNTS}):
             files = add_client(service, f"mysql-{count}", Path(folder) / str(count))
             _create_objects(files, count)
-            seconds = median(_time_listing(files, count) for _ in range(options.rounds))
-            figures.append(
-                Figure(name=f"Locate of {count:,} objects in pages of {_PAGE_SIZE}", value=seconds, unit="s")
-            )
+            processes = [service.find_process("kmip"), *find_processes(service).values()]
+            seconds, cpu_seconds = [], []
+            for _ in range(options.rounds):
+                cpu_seconds_before = _sum_cpu_seconds(processes)
+                seconds.append(_time_listing(files, count))
+                cpu_seconds.append(_sum_cpu_seconds(processes) - cpu_seconds_before)
+            name = f"Locate of {count:,} objects in pages of {_PAGE_SIZE}"
+            figures.append(Figure(name=name, value=median(seconds), unit="s"))
+            figures.append(Figure(name=f"{name}, all services", value=median(cpu_seconds), unit="CPU s"))
     return figures
+
+
+def _sum_cpu_seconds(processes: Sequence[psutil.Process]) -> float:
+    family = {member for process in processes for member in (process, *process.children(recursive=True))}
+    return sum(times.user + times.system for times in map(psutil.Process.cpu_times, family))
 
 
 def _time_listing(files: KmipClientFiles, count: int) -> float:
