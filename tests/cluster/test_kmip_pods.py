@@ -1,4 +1,6 @@
-"""The Kubernetes section of docs/how-to/kmip.md, typed into a cluster."""
+"""The Kubernetes sections of docs/how-to/kmip.md, typed into a cluster."""
+
+import shutil
 
 import pytest
 
@@ -6,9 +8,11 @@ from keystead.host.config.schema import KMIP_PORT
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import CREATE_CERTIFICATE_COMMAND, KmipClientFiles
+from tests.cluster import operating
 from tests.cluster.cluster import Cluster
+from tests.cluster.containers import LAST_RELEASE
 from tests.cluster.control_plane import poll_until
-from tests.cluster.operating import install
+from tests.cluster.operating import install, read_section_commands
 from tests.hosts import pages
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
@@ -18,6 +22,31 @@ SERVICE_NAME = "keystead-kmip.kms.svc"
 
 def test_a_kmip_client_creates_a_key_in_one_pod_and_gets_it_from_both(cluster: Cluster) -> None:
     install(cluster, pages.find_inline_code(*SECTION, "--kmip"), pages.find_inline_code(*SECTION, "--set"))
+    check_both_pods(cluster)
+
+
+def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_serves(cluster: Cluster) -> None:
+    for name in ("chart", "program"):
+        shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
+    init, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
+    old_helm = pages.substitute(helm, {"deploy/helm": "chart", ":TAG": ":LAST"})
+    cluster.type(f"PYTHONPATH=$PWD/program {init}", *applying, old_helm, delete)
+    operating.encrypt(cluster)
+    write_objects, *approving, enable = pages.read_commands("kmip.md", "Add it to an existing cluster")
+    cluster.type(pages.substitute(enable, {"kmip.enabled=true": "image=REGISTRY/keystead:NEW --timeout 15m"}))
+    assert "keystead kmip add-to-kubernetes" in cluster.attempt(enable).stderr
+
+    with operating.record_failures(cluster) as failed:
+        cluster.type(write_objects, *approving, enable)
+    assert failed == []
+    assert "already has" in cluster.attempt(write_objects).stderr
+    check_both_pods(cluster)
+    cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
+    for name, directory in (("kmip", "kmip"), ("keystead-kmip", "hosts/keystead-kmip")):
+        cluster.type(f"cmp kmip-objects/{name}.pub copy/{directory}/operator_key.pub")
+
+
+def check_both_pods(cluster: Cluster) -> None:
     cluster.type(CREATE_CERTIFICATE_COMMAND, *pages.read_commands(*SECTION))
     paths = [cluster.desk / name for name in ("nas.pem", "nas.key", "ca.pem")]
     files = KmipClientFiles(SERVICE_NAME, KMIP_PORT, *paths, "", "")

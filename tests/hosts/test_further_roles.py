@@ -96,7 +96,7 @@ def test_a_host_with_its_own_database_gets_a_kmip_service_later(site: Site, tmp_
     assert "host-a.example" in site.type_command(host, adding_client)
     paths = [tmp_path / name for name in ("client.pem", "client.key", "ca.pem")]
     for path in paths:
-        path.write_bytes(host.read(f"/tmp/ceph/{path.name}"))  # noqa: S108 - on the test's machine
+        path.write_bytes(host.read(f"ceph/{path.name}"))
     files = KmipClientFiles("host-a.example", KMIP_PORT, *paths, "", "")
     objects = retry_until_success(lambda: store_secret(files))
     host.lose_power()

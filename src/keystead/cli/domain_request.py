@@ -189,7 +189,9 @@ def remove_module(
 def add_operator(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="Name of the operator in the domain.")],
-    public_key: Annotated[Path, typer.Argument(help="OpenSSH public key file (.pub): Ed25519, with or without FIDO.")],
+    public_key: Annotated[
+        str, typer.Argument(help="OpenSSH public key file (.pub), or its content: Ed25519, with or without FIDO.")
+    ],
     permission: Annotated[
         list[str] | None,
         typer.Option(help="A permission: govern, carry, serve, vouch, link, identify or kmip. Can be repeated."),

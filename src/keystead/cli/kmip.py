@@ -113,6 +113,32 @@ def add_rsa_certificate(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: J
     raise typer.Exit(rsa_certificate.add_rsa_certificate(data, as_json=as_json))
 
 
+@app.command("add-to-kubernetes")
+def add_to_kubernetes(
+    objects: Annotated[
+        Path,
+        typer.Argument(
+            help="Output of: kubectl get configmap/keystead-configuration secret/keystead-cryptography --output json"
+        ),
+    ],
+    *,
+    output: Annotated[
+        Path, typer.Option("--output", "-o", metavar="DIRECTORY", help="Write the objects and public keys here.")
+    ],
+    kmip_tls_name: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="A name of the service outside the cluster. Can be repeated."),
+    ] = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Write the Kubernetes objects that add the KMIP service to an installation, and print the next commands."""
+    from keystead.admin.kmip import kubernetes
+    from keystead.cli.host import parse_kmip_options
+
+    parse_kmip_options(None, kmip_tls_name, None, None, is_enabled=True)  # rejects invalid names
+    raise typer.Exit(kubernetes.add_to_kubernetes(objects, output, kmip_tls_name or (), as_json=as_json))
+
+
 @app.command("import")
 def import_objects(  # noqa: PLR0913, options of a command
     source: Annotated[str, typer.Argument(help="The old KMIP server: HOST or HOST:PORT.")],

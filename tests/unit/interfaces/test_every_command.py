@@ -60,6 +60,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "kmip revoke": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.USAGE),
     "kmip restore-policy": (("nas", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "kmip add-rsa-certificate": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
+    "kmip add-to-kubernetes": (("none", "--output", "new"), ExitStatus.NOT_FOUND),
     "kmip import": (
         ("old", "--source-ca=a", "--certificate=b", "--key=c", *MISSING_DATA_OPTIONS),
         ExitStatus.NOT_FOUND,

@@ -2,7 +2,7 @@
 {{- if .Values.kmip.enabled }}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration").data }}
 {{- if not (hasKey . "kmip.toml") }}
-{{- fail "the domain was founded without --kmip: add --set kmip.enabled=false" }}
+{{- fail "the domain was founded without --kmip: first run keystead kmip add-to-kubernetes (see docs/how-to/kmip.md), or add --set kmip.enabled=false" }}
 {{- end }}
 {{- end }}
 {{- $kmip := dict "root" $ "component" "kmip" "user" 7628 "group" 7628 "claim" "" }}

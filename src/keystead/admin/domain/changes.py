@@ -21,6 +21,7 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorPublicKey
 
 _FULL_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
+_PUBLIC_KEY_LINE_PATTERN: Final = re.compile(r"(ssh|sk|ecdsa)-\S+ AAAA")
 _PUBLIC_KEY_ADVICE: Final = "specify an OpenSSH public key file (.pub)"
 
 
@@ -67,7 +68,9 @@ def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, l
         )
 
 
-def build_change_to_add_operator(name: str, public_key: Path, permissions: Sequence[str]) -> change_request.AddOperator:
+def build_change_to_add_operator(
+    name: str, public_key: str | Path, permissions: Sequence[str]
+) -> change_request.AddOperator:
     """Return the change that adds or updates an operator; raises NotFoundError if the key file is unusable."""
     try:
         granted = frozenset(Permission[name.upper()] for name in permissions)
@@ -76,10 +79,12 @@ def build_change_to_add_operator(name: str, public_key: Path, permissions: Seque
         raise FormatError(f"{str(error.args[0]).lower()!r} is not the name of a permission") from None
 
 
-def _read_public_key(file: Path) -> OperatorPublicKey:
-    text = ""
+def _read_public_key(file: str | Path) -> OperatorPublicKey:
+    """Parse a file, or the key itself: in a pod, standard input already carries the signing key."""
+    text = str(file)
     try:
-        text = decode_text(file.read_bytes())
+        if not _PUBLIC_KEY_LINE_PATTERN.match(text):
+            text = decode_text(Path(file).read_bytes())
         return OperatorPublicKey.from_line(text)
     except OSError as error:
         raise NotFoundError(f"cannot read {file}: {error.strerror}", _PUBLIC_KEY_ADVICE) from None

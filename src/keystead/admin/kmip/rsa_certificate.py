@@ -6,7 +6,7 @@ from keystead.admin.domain import files
 from keystead.admin.kmip.server import describe_server
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
 from keystead.host import service_names
-from keystead.host.config import production, schema
+from keystead.host.config import pods, production, schema
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.service_user import act_as_owner
@@ -25,6 +25,11 @@ def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
         raise ForbiddenError("the KMIP service's certificate is for an RSA key already", "give clients their ca.pem")
     certificate = read_rsa_certificate(data)
     if not certificate:
+        if Path(_load_configuration(data).tls_cert).is_relative_to(pods.TLS_DIRECTORY):
+            raise ForbiddenError(
+                "a pod would lose the certificate at its next restart, after clients have pinned it",
+                "put an RSA certificate into the Secret keystead-kmip, as docs/how-to/kmip.md describes",
+            )
         names = read_subject_names(server.certificate) or (server.host,)
         certificate, key = create_self_signed(names, HostClock().now(), uses_rsa=True)
         path = _locate_file(data)
@@ -47,6 +52,9 @@ def read_rsa_certificate(data: Path) -> bytes:
 
 
 def _locate_file(data: Path) -> Path:
+    return data / locate_rsa_certificate(_load_configuration(data).operator_key)
+
+
+def _load_configuration(data: Path) -> schema.KmipConfiguration:
     directory = production.find_configuration_directory(data) or data / RUN_DIRECTORY
-    configuration = load(directory / f"{service_names.KMIP_SERVICE}.toml", schema.KmipConfiguration)
-    return data / locate_rsa_certificate(configuration.operator_key)
+    return load(directory / f"{service_names.KMIP_SERVICE}.toml", schema.KmipConfiguration)

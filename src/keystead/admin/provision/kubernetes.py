@@ -97,10 +97,37 @@ def build_objects(
     ]
     if settings.audit_archives:
         items.append(_build_secret(ARCHIVER_SECRET_NAME, _read_files_as_base64(archiver)))
-    for name, certificate in certificates.items():
-        public, private = map(_encode_base64, certificate)
-        items.append(_build_secret(name, {"tls.crt": public, "tls.key": private}, "kubernetes.io/tls"))
+    items += [_build_tls_secret(name, certificate) for name, certificate in certificates.items()]
     return {"apiVersion": "v1", "kind": "List", "items": items}
+
+
+def build_objects_of_added_service(
+    service: str,
+    texts: Mapping[str, str],
+    service_files: Mapping[str, bytes],
+    link_files: Mapping[str, bytes],
+    certificate: tuple[bytes, bytes],
+) -> list[dict[str, Any]]:
+    """Return the objects that add a TLS server to an installation.
+
+    ``texts`` must be the whole configuration, because a server-side apply removes the files that it leaves out.
+    """
+    host = pods.format_host_name(service)
+    secrets = {host: service_files, f"{host}{LINK_SERVICE_SECRET_SUFFIX}": link_files}
+    return [
+        *(
+            _build_secret(secret, {name: _encode_base64(content) for name, content in files.items()})
+            for secret, files in secrets.items()
+        ),
+        _build_tls_secret(TLS_SERVER_SECRET_NAME.format(service=service), certificate),
+        # Last, because the chart takes the service's configuration as the sign that its Secrets exist.
+        _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
+    ]
+
+
+def _build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, Any]:
+    public, private = map(_encode_base64, certificate)
+    return _build_secret(name, {"tls.crt": public, "tls.key": private}, "kubernetes.io/tls")
 
 
 def _has_host_key(incoming: Path, service: str) -> bool:

@@ -1,0 +1,180 @@
+"""``keystead kmip add-to-kubernetes``: the objects that give an existing Helm installation a KMIP service.
+
+This runs on a trusted machine, not in a pod: a pod that created the service's key could read every KMIP object.
+"""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.domain import files
+from keystead.admin.iam.principals import read_text
+from keystead.admin.provision import kubernetes
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.host import service_names
+from keystead.host.config import pods, production, schema, toml_io
+from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.openssh import OperatorKey
+from keystead.primitives.randomness import SystemRandomness
+
+_SERVICE: Final = service_names.KMIP_SERVICE
+_HOST: Final = pods.format_host_name(_SERVICE)
+_FRONT_END_SECRET_NAME: Final = pods.format_host_name(service_names.FRONT_END_SERVICE)
+_OBJECTS_FILE: Final = "keystead.json"
+_PERMISSION_BY_OPERATOR: Final = {_SERVICE: "kmip", _HOST: "link"}
+"""The service and the link service in its pods, with the names that ``keystead init --kmip`` gives them."""
+_INPUT_ADVICE: Final = (
+    f"pass the output of: kubectl get configmap/{kubernetes.SETTINGS_CONFIG_MAP_NAME} "
+    f"secret/{_FRONT_END_SECRET_NAME} --output json"
+)
+Configuration = TypeVar("Configuration", bound=msgspec.Struct)
+
+
+class _Metadata(msgspec.Struct, frozen=True):
+    name: str
+    namespace: str
+
+
+class _ConfigMap(msgspec.Struct, frozen=True, tag_field="kind", tag="ConfigMap"):
+    metadata: _Metadata
+    data: dict[str, str]
+
+
+class _Secret(msgspec.Struct, frozen=True, tag_field="kind", tag="Secret"):
+    metadata: _Metadata
+    data: dict[str, bytes]
+
+
+class _ObjectList(msgspec.Struct, frozen=True):
+    items: list[_ConfigMap | _Secret]
+
+
+def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, as_json: bool) -> int:
+    """Write the new objects and public keys to ``output``, and print the next commands; raises OperatorError."""
+    settings, front_end_secret = _read_objects(source)
+    if f"{_SERVICE}.toml" in settings.data:  # new objects would replace the certificate that clients have pinned
+        raise ForbiddenError(
+            "this installation already has the objects of a KMIP service",
+            "continue after 'kubectl apply' in docs/how-to/kmip.md",
+        )
+    namespace = settings.metadata.namespace
+    keys = {name: OperatorKey.generate(SystemRandomness(), f"keystead {name}") for name in _PERMISSION_BY_OPERATOR}
+    names = tuple(dict.fromkeys((*tls_names, f"{_HOST}.{namespace}.svc", _HOST)))
+    items = _build_objects(settings.data, front_end_secret.data, keys, names)
+    for item in items:
+        item["metadata"]["namespace"] = namespace
+
+    output.mkdir(mode=0o700, parents=True, exist_ok=True)
+    objects_file = output / _OBJECTS_FILE
+    key_files = {name: output / f"{name}.pub" for name in keys}
+    for path in (objects_file, *key_files.values()):
+        if path.exists():
+            raise ForbiddenError(f"{path} already exists", "choose a new directory with --output")
+    content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items})
+    files.write_secret(objects_file, msgspec.json.format(content))
+    for name, path in key_files.items():
+        files.write_output(path, _format_public_key(name, keys[name]))
+
+    commands = _list_next_commands(namespace, objects_file, key_files)
+    if as_json:
+        public_keys = {name: str(path) for name, path in key_files.items()}
+        print_json({"objects": str(objects_file), "public_keys": public_keys, "next_commands": commands})
+    else:
+        print_message(f"written: {objects_file}; next, with your operator key, release and chart:")
+        print_lines(*commands)
+    return ExitStatus.DONE
+
+
+def _read_objects(source: Path) -> tuple[_ConfigMap, _Secret]:
+    try:
+        items = msgspec.json.decode(read_text(source), type=_ObjectList).items
+    except msgspec.DecodeError:
+        raise ForbiddenError(f"{source} is not a JSON list of ConfigMaps and Secrets", _INPUT_ADVICE) from None
+    by_name = {item.metadata.name: item for item in items}
+    settings = by_name.get(kubernetes.SETTINGS_CONFIG_MAP_NAME)
+    secret = by_name.get(_FRONT_END_SECRET_NAME)
+    if not isinstance(settings, _ConfigMap) or not isinstance(secret, _Secret):
+        raise NotFoundError(f"{source} lacks the installation's configuration or the front end's Secret", _INPUT_ADVICE)
+    return settings, secret
+
+
+def _build_objects(
+    texts: Mapping[str, str],
+    front_end_files: Mapping[str, bytes],
+    keys: Mapping[str, OperatorKey],
+    tls_names: Sequence[str],
+) -> list[dict[str, Any]]:
+    key_file = service_names.OPERATOR_KEY_FILE
+    secrets = {
+        name: {key_file: key.dump(), f"{key_file}.pub": _format_public_key(name, key)} for name, key in keys.items()
+    }
+    if production.PASSWORD_FILE in front_end_files:
+        secrets[_SERVICE][production.PASSWORD_FILE] = front_end_files[production.PASSWORD_FILE]
+    return kubernetes.build_objects_of_added_service(
+        _SERVICE,
+        {**texts, **_build_configuration_files(texts)},
+        secrets[_SERVICE],
+        secrets[_HOST],
+        create_self_signed(tls_names, HostClock().now()),
+    )
+
+
+def _build_configuration_files(texts: Mapping[str, str]) -> dict[str, str]:
+    """Return the files for the service and its link service, with the front end's database and limits."""
+    front_end = _decode(texts, f"{service_names.FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
+    modules = _decode(texts, service_names.MODULE_LIST_FILE, service_names.SecurityModuleNames).names
+    region = front_end.regions[0]
+    settings = production.ProductionSettings(
+        domain=region.domain,
+        region=region.region,
+        modules=dict.fromkeys(modules, False),
+        database=region.repository.replace(
+            f"={production.STATE_DIRECTORY / service_names.FRONT_END_SERVICE}/",
+            f"={production.STATE_DIRECTORY / _SERVICE}/",
+        ),
+        most_keys=front_end.most_keys,
+        kmip=TlsServerSettings(port=schema.KMIP_PORT),
+    )
+    # An installation that began with version 0.2 has no second authentication service.
+    has_standby = f"{pods.STANDBY_AUTHENTICATION_SERVICE}.toml" in texts
+    authentication = pods.AUTHENTICATION_SERVICES if has_standby else pods.AUTHENTICATION_SERVICES[:1]
+    configurations = pods.build_configurations(settings, authentication)
+    link = f"{_SERVICE}{pods.LINK_SERVICE_NAME_SUFFIX}"
+    return {
+        f"{_SERVICE}.toml": toml_io.dump(replace(configurations[_SERVICE], request_quotas=front_end.request_quotas)),
+        f"{link}.toml": toml_io.dump(configurations[link]),
+    }
+
+
+def _decode(texts: Mapping[str, str], name: str, schema_type: type[Configuration]) -> Configuration:
+    if name not in texts:
+        raise OperatorError(f"the ConfigMap {kubernetes.SETTINGS_CONFIG_MAP_NAME} has no {name}", _INPUT_ADVICE)
+    return toml_io.decode(texts[name].encode(), Path(name), schema_type)
+
+
+def _format_public_key(name: str, key: OperatorKey) -> bytes:
+    return f"{key.public_key.to_line(f'keystead {name}')}\n".encode()
+
+
+def _list_next_commands(namespace: str, objects_file: Path, key_files: Mapping[str, Path]) -> list[str]:
+    option = f"--namespace {shlex.quote(namespace)}"
+    request = (
+        f"kubectl {option} exec --stdin keystead-coordinator-0 --container coordinator -- "
+        "keystead domain request --sign-with /dev/stdin add-operator"
+    )
+    return [
+        f"kubectl {option} apply --server-side --filename {shlex.quote(str(objects_file))}",
+        f"shred --remove {shlex.quote(str(objects_file))}",
+        *(
+            f'{request} {name} "$(cat {shlex.quote(str(key_files[name]))})" --permission {permission} < operator_key'
+            for name, permission in _PERMISSION_BY_OPERATOR.items()
+        ),
+        f"helm upgrade keystead deploy/helm/keystead {option} --reuse-values --wait --set kmip.enabled=true",
+    ]
