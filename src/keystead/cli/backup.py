@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption, NewDataOption
+from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_data_directory
 from keystead.errors import UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
@@ -40,7 +40,7 @@ app.add_typer(recipient_app)
 def backup(
     context: typer.Context,
     *,
-    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     to: Annotated[
         Path | None, typer.Option(help="The file to write, or a directory in which to create a timestamped file.")
     ] = None,
@@ -60,6 +60,8 @@ def backup(
     """Write one backup file, which is unencrypted by default, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
         return
+    # Not while parsing, because a subcommand has a --data option of its own.
+    data = resolve_data_directory(context, data)
     if to is None:
         raise UsageError(
             "no backup file was specified",

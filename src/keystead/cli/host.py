@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.ignored_options import list_given_options
-from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, NewDataOption
+from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, UpDataOption
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
 from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, DeploymentLayout
@@ -292,7 +292,7 @@ def remove_operator_key(
 
 def up(  # noqa: PLR0913, options of a command
     *,
-    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
+    data: UpDataOption = DEFAULT_DATA_DIRECTORY,
     host: ListenAddressOption = "127.0.0.1",
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")

@@ -9,6 +9,7 @@ import typer
 from keystead.errors import UsageError
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.directory_stamp import require_stamp
 from keystead.host.state_volume import require_state_volume
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
@@ -20,8 +21,16 @@ def is_data_directory_named(context: typer.Context) -> bool:
     return source is None or source.name != "DEFAULT"
 
 
-def _resolve_data_directory(context: typer.Context, data: Path) -> Path:
+def _require_named_or_own(context: typer.Context, data: Path) -> Path:
+    """Return ``data``; raises ForbiddenError if the user has neither named it nor started Keystead in it."""
+    if not is_data_directory_named(context) and os.path.realpath(data) != str(STATE_DIRECTORY):
+        require_stamp(data)
+    return data
+
+
+def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """Fall back to the production data directory if none was specified and the default one does not exist."""
+    _require_named_or_own(context, data)
     is_explicit = is_data_directory_named(context)
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
     exists = os.path.exists(data)  # noqa: PTH110
@@ -35,11 +44,15 @@ DataOption = Annotated[
     typer.Option(
         "--data",
         envvar="KEYSTEAD_DATA",
-        callback=_resolve_data_directory,
+        callback=resolve_data_directory,
         help="The data directory.",
     ),
 ]
 NewDataOption = Annotated[Path, typer.Option("--data", envvar="KEYSTEAD_DATA", help="The data directory.")]
+"""Is not checked, so the command must either refuse a directory with contents or call ``resolve_data_directory``."""
+UpDataOption = Annotated[
+    Path, typer.Option("--data", envvar="KEYSTEAD_DATA", callback=_require_named_or_own, help="The data directory.")
+]
 ClientDataOption = Annotated[
     Path | None,
     typer.Option(

@@ -20,7 +20,7 @@ os.chmod(".", 0)
 if os.geteuid() == 0:  # root may search any directory
     os.seteuid(65534)
 context = SimpleNamespace(get_parameter_source=lambda _: SimpleNamespace(name="DEFAULT"))
-print(options._resolve_data_directory(context, Path("keystead-data")))
+print(options.resolve_data_directory(context, Path("keystead-data")))
 """
 
 

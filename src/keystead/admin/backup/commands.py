@@ -30,6 +30,7 @@ from keystead.host.data_directory import (
     DataDirectory,
     locate_repository,
 )
+from keystead.host.directory_stamp import write_stamp
 from keystead.host.safe_paths import resolve_private_directory, resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -165,6 +166,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             _start_journal_epoch(restored / SQLITE_FILE)
             for path in (restored / DOMAIN_DIRECTORY).iterdir():
                 path.chmod(_PUBLIC_FILE_MODE)
+            write_stamp(restored)
             restored.rename(work.parent / data.name)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None

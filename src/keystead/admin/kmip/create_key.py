@@ -1,7 +1,7 @@
 """``keystead kmip create-key``: creates a named AES key for a client that cannot create its own, such as Ceph."""
 
+import os
 from contextlib import suppress
-from pathlib import Path
 
 from keystead.admin.iam.principals import read_identity_store
 from keystead.client.connection import ConnectionOptions, choose_data_directory, connect
@@ -9,6 +9,7 @@ from keystead.core.kmip.creation import encode_new_aes_key_metadata
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError
 from keystead.host import endpoint
+from keystead.host.directory_stamp import require_stamp
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
@@ -20,7 +21,7 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
     """
     attributes = encode_new_aes_key_metadata(name, bits, HostClock().now() // 1000)
     with connect(options) as client:
-        clients = _list_client_names(choose_data_directory(options), client.endpoint)
+        clients = _list_client_names(options, client.endpoint)
         if clients is None:
             print_message(f"the users cannot be read from here, so check yourself that the client is named {owner}")
         elif owner.lower() not in clients:
@@ -43,12 +44,15 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
     return ExitStatus.DONE
 
 
-def _list_client_names(data: Path, url: str) -> set[str] | None:
-    """Return the KMIP clients' names in lower case, from the data directory ``data``.
+def _list_client_names(options: ConnectionOptions, url: str) -> set[str] | None:
+    """Return the KMIP clients' names in lower case, from the data directory.
 
     Returns None if that directory is unreadable, or belongs to an installation other than the one at ``url``.
     """
+    data = choose_data_directory(options)
     with suppress(OperatorError, OSError):
+        if options.data is None and not os.environ.get("KEYSTEAD_DATA"):
+            require_stamp(data)
         if endpoint.read_endpoint_file(data).url == url:
             return {user.name[2].lower() for user in read_identity_store(data).identities if user.certificates}
     return None

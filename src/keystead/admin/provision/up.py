@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
-from keystead.host import cores, endpoint, service_names, terminal, traces
+from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
 from keystead.host.config import request_quotas, schema
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import HostSettings, TlsServerSettings, select_tls_servers
@@ -72,6 +72,7 @@ def run_all_services(options: UpOptions) -> int:
         terminal.print_message(problem)
     lock = directory.lock()
     try:
+        directory_stamp.write_stamp(directory.path)
         with ExitStack() as listeners:
             timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
             listener = listeners.enter_context(

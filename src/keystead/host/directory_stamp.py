@@ -1,0 +1,86 @@
+"""Tells a user's own data directory from one that came with a repository or an archive.
+
+A stranger's directory names the services that commands send secrets to, and holds keys that the stranger knows. It has
+the right owner and can have the right mode, so ``keystead up`` and ``keystead restore`` write a stamp into the lock
+file. The stamp contains that file's inode number and change time, which no copy keeps and no archive can set.
+"""
+
+import os
+import shlex
+import stat
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.errors import ForbiddenError
+from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.safe_paths import read_shared_file
+
+_LOCK_FILE: Final = "lock"
+_LOCK_FILE_MODE: Final = 0o600
+_MAX_WRITE_DELAY_SECONDS: Final = 60
+"""Writing the stamp sets the change time, so the stamp can only contain a slightly earlier time."""
+
+
+def write_stamp(data: Path) -> None:
+    """Record that this user has chosen ``data``, so that later commands may use it without ``--data``."""
+    if _has_valid_stamp(data):
+        return
+    # A full disk must not keep the services from starting. The directory then has to be named.
+    with suppress(OSError):
+        descriptor = os.open(data / _LOCK_FILE, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, _LOCK_FILE_MODE)
+        with os.fdopen(descriptor, "w") as file:
+            status = os.fstat(descriptor)
+            file.write(f"{os.geteuid()} {status.st_ino} {int(status.st_ctime)}\n")
+
+
+def require_stamp(data: Path) -> None:
+    """Raise ForbiddenError if a directory that the user did not name has contents that may be a stranger's."""
+    if _has_valid_stamp(data) or _was_started_before_stamps(data) or _is_unused(data):
+        return
+    option = f"--data {shlex.quote(str(data))}"
+    raise ForbiddenError(
+        f"your 'keystead up' has not run in {data.absolute()}, so it may be someone else's installation",
+        f"if the directory is yours, add {option}. After one 'keystead up {option}', you can omit the option again",
+    )
+
+
+def _has_valid_stamp(data: Path) -> bool:
+    try:
+        status = (data / _LOCK_FILE).lstat()
+        if not _is_own_file(status):
+            return False
+        user, inode, written = map(int, read_shared_file(data / _LOCK_FILE).split())
+    except (OSError, ValueError):
+        return False
+    delay_seconds = int(status.st_ctime) - written
+    return (user, inode) == (os.geteuid(), status.st_ino) and 0 <= delay_seconds <= _MAX_WRITE_DELAY_SECONDS
+
+
+def _was_started_before_stamps(data: Path) -> bool:
+    """Return whether the files are as ``keystead up`` of version 0.4 left them, with an empty lock file."""
+    try:
+        lock = (data / _LOCK_FILE).lstat()
+        domain = (data / DOMAIN_DIRECTORY).lstat()
+        genesis = (data / DOMAIN_DIRECTORY / "genesis").lstat()
+    except OSError:
+        return False
+    if not (_is_own_file(lock) and lock.st_size == 0 and stat.S_ISDIR(domain.st_mode) and _is_own_file(genesis)):
+        return False
+    # Git applies one umask to all files, so it cannot create a private file beside a public one.
+    has_mixed_modes = stat.S_IMODE(lock.st_mode) == _LOCK_FILE_MODE and bool(genesis.st_mode & stat.S_IROTH)
+    # An archive can set modes, but it also sets the modification time, which then differs from the change time.
+    return has_mixed_modes and lock.st_mtime_ns == lock.st_ctime_ns
+
+
+def _is_unused(data: Path) -> bool:
+    """Return whether there is no directory, or one with nothing but the lock file of an interrupted start."""
+    try:
+        return all(path.name == _LOCK_FILE and _is_own_file(path.lstat()) for path in data.iterdir())
+    except OSError:
+        # Path.is_dir would raise if this user may not search the working directory.
+        return not os.path.isdir(data)  # noqa: PTH112
+
+
+def _is_own_file(status: os.stat_result) -> bool:
+    return stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid()
