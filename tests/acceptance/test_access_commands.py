@@ -80,6 +80,7 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     (listed,) = [entry for entry in json.loads(run(f"access list --key {key} --json")) if user in str(entry)]
     assert (listed["name"], listed["jobs"]) == (key, ["encrypt", "decrypt"])
     run(f"access revoke {user} --key other-{key}", ExitStatus.NOT_FOUND)
+    run(f"access revoke {user} --job decrypt --job sign", ExitStatus.NOT_FOUND)
     run(f"access revoke {user} --job decrypt")
     wait_until(lambda: "plans" not in run(decrypt, None))
     run(f"access revoke {user}")

@@ -375,3 +375,13 @@ def test_a_report_on_a_broken_trail_fails(shell: Shell, data: Path) -> None:
     remove_middle_file(data / "module-1" / "audit")
     assert "others are missing" in shell("show", ending=ExitStatus.FAILED)
     assert run_cli(["usage", "--data", str(data)]) == ExitStatus.FAILED
+
+
+def test_an_empty_archive_does_not_pass_verification(shell: Shell, tmp_path: Path) -> None:
+    (tmp_path / "empty").mkdir()
+    assert "no audit trail" in shell("verify", "--archive", str(tmp_path / "empty"), ending=ExitStatus.NOT_FOUND)
+
+
+@pytest.mark.parametrize("operation", ["backup-add-recipient", "repository-accept-loss"])
+def test_every_audited_command_can_be_searched_for(shell: Shell, operation: str) -> None:
+    assert shell.list_shown_requests("--operation", operation) == []

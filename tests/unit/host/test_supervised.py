@@ -170,3 +170,16 @@ def test_a_module_with_a_device_has_a_device_service(tmp_path: Path, monkeypatch
     configured = load(tmp_path / "run" / "module-3.toml", ModuleConfiguration)
     assert configured.root_slot == "pkcs11"
     assert configured.device == load(tmp_path / "run" / "device-3.toml", DeviceConfiguration).listen
+
+
+def test_a_start_names_each_protecting_option_that_it_omits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for plan in (MINIMAL_PLAN, PLAN_WITH_EVERY_OPTION, PLAN_WITH_EVERY_OPTION):
+        write_all(plan)
+    assert not capfd.readouterr().err
+    write_all(MINIMAL_PLAN)
+    warnings = capfd.readouterr().err
+    for option in ("--tls-cert", "--most-keys", "--request-quota", "--identity-name", "--audit-archive"):
+        assert warnings.count(option) == 1

@@ -35,6 +35,8 @@ from keystead.services.archiver.archives import Archive
 
 _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
 """Operations that the authentication service performs on the identity store on its own initiative."""
+_COMMAND_PREFIXES: Final = ("principal-", "emergency-", "backup-", "repository-")
+"""The groups of commands that write to the audit trail."""
 _AUDIT_FILE_SUFFIX: Final = ".log"
 _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
@@ -73,6 +75,7 @@ class StoredTrail:
         self.problem = ""
         """Why the trail is corrupt or has the wrong signer; empty if it is valid."""
         self.directory = directory
+        self.is_archived = bool(archived)
         self._archived = archived
 
     def read_entries(self, since: int = 0) -> Iterator[AuditEntry]:
@@ -359,6 +362,7 @@ def verify_trails(
     digests = frozenset(map(_parse_head_digest, heads))
     ends = () if directories else _read_trail_checkpoints(source.data)
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
+    _require_archived_files(trails, archive)
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
     has_documents = source.directory is not None or not (
@@ -383,6 +387,15 @@ def verify_trails(
             "find the missing file in your archives, and verify all files together",
         )
     return terminal.ExitStatus.DONE
+
+
+def _require_archived_files(trails: Sequence[StoredTrail], archive: str) -> None:
+    """Raise NotFoundError if an archive was named, but verifying would read nothing from it."""
+    if archive and not any(trail.is_archived for trail in trails):
+        raise NotFoundError(
+            f"there is no audit trail in the archive {archive}",
+            "use the value of --audit-archive; the archiver copies new records within about a minute",
+        )
 
 
 def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
@@ -411,7 +424,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
 def _is_audited_operation(name: str) -> bool:
     """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
     known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
-    return name in known or name.startswith(("principal-", "emergency-"))
+    return name in known or name.startswith(_COMMAND_PREFIXES)
 
 
 def _parse_time(text: str, now: int) -> int:

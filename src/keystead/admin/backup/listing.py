@@ -28,6 +28,9 @@ def list_backups(data: Path, *, as_json: bool) -> int:
     if as_json:
         print_json(reports)
         return ExitStatus.DONE
+    if not reports:
+        print_message(f"no automatic backup is stored yet; {format_command('status', data=data)} shows why")
+        return ExitStatus.DONE
     for report in reports:
         _print_backup(report)
     print_message(

@@ -27,6 +27,7 @@ from keystead.persistence.domain_directory import DomainDirectory, read_data_for
 from keystead.primitives.randomness import SystemRandomness
 
 _NONCE_BYTES = 16
+_SECTIONS_WITH_RESTRICTIONS = ("operators", "rules", "parameters", "placement")
 ChangeBuilder: TypeAlias = Callable[[DomainState, peers.LocalServicesClient], change_request.DomainChange]
 """Builds a change from the current state; raises FormatError for a name or ID that is not in the domain."""
 
@@ -155,7 +156,9 @@ def write_request(
     preview = preview_request(domain, request)
     if options.fingerprints:
         _require_fingerprints(preview, options.fingerprints)
+    _warn_if_without_effect(change, preview)
     if options.sign_with:
+        _print_changed_restrictions(preview)
         for warning in preview.warnings:
             print_message(warning)
         if not options.fingerprints:
@@ -176,6 +179,19 @@ def write_request(
             print_message(error.problem, error.next_step)
     print_message(f"written: {target}; next: {format_command('operator', 'sign', target, '--key', 'FILE')}")
     return ExitStatus.DONE
+
+
+def _warn_if_without_effect(change: change_request.DomainChange, preview: ChangePreview) -> None:
+    if not preview.sections and not isinstance(change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
+        print_message("warning: this request changes nothing but the version of the domain")
+
+
+def _print_changed_restrictions(preview: ChangePreview) -> None:
+    """Print the restrictions that a change replaces. With ``--sign-with``, nobody sees the whole request."""
+    for section in preview.sections:
+        if section.title in _SECTIONS_WITH_RESTRICTIONS:
+            lines = [*(f"- {line}" for line in section.removed), *(f"+ {line}" for line in section.added)]
+            print_message(f"changes of the {section.title}:", *lines)
 
 
 def _require_fingerprints(preview: ChangePreview, fingerprints: Sequence[str]) -> None:

@@ -137,9 +137,11 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
         identity = principals.find_identity(credentials.identities, identity.arn)
         revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs)
         deleted = [] if wanted or options.jobs else [key.id for key in identity.keys]
-        if not (revoked or deleted) or not revoked.keys() >= set(wanted):
+        revoked_jobs = {job for jobs in revoked.values() for job in jobs}
+        has_unmatched_option = not (revoked.keys() >= set(wanted) and revoked_jobs >= set(options.jobs))
+        if has_unmatched_option or not (revoked or deleted):
             raise errors.NotFoundError(
-                f"nothing was changed, because keystead access has not granted this to {identity.arn}",
+                f"nothing was changed, because keystead access has not granted all of this to {identity.arn}",
                 f"see {format_command('access', 'list', name, data=options.data)}",
             )
         identities = principals.put_identity(credentials.identities, access_jobs.replace_access(identity, remaining))

@@ -15,8 +15,6 @@ from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
 from keystead.services.authentication.reconciling import IdentityStoreReconciler
 
-"""The error code in the audit trail for a change that lost the race against another host's."""
-
 
 @contextmanager
 def lock_for_change(
