@@ -20,10 +20,12 @@ def create_tls_context(files):
 class KmipClient:
     """One connection. ``files`` has the host, port, certificate, key and authority of a client."""
 
-    def __init__(self, files, version=V1_4, context=None, session=None, address=None):
-        """``address`` is where to connect if the host's name does not resolve."""
+    def __init__(self, files, version=V1_4, context=None, session=None, address=None, source=None):
+        """``address`` is where to connect if the host's name does not resolve. ``source`` is the local address."""
         self.version = version
-        with socket.create_connection((address or files.host, files.port), TIMEOUT_SECONDS) as plain:
+        with socket.create_connection(
+            (address or files.host, files.port), TIMEOUT_SECONDS, source and (source, 0)
+        ) as plain:
             context = context or create_tls_context(files)
             self.socket = context.wrap_socket(plain, server_hostname=files.host, session=session)
 

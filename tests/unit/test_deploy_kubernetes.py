@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from base64 import b64decode
 from collections.abc import Iterable
 from pathlib import Path, PurePath
@@ -172,6 +173,15 @@ def test_every_service_reaches_the_others_through_links() -> None:
     front_end = found["cryptography"]
     assert isinstance(front_end, CryptographyConfiguration)
     assert front_end.tls_cert is not None
+
+
+@pytest.mark.parametrize("role", ["cryptography", "identity"])
+def test_a_pod_trusts_the_proxies_of_the_chart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, role: str) -> None:
+    monkeypatch.setenv("TRUSTED_PROXIES", '["192.0.2.0/28"]')
+    for _ in range(2):  # a kubelet can run the container again
+        assert seed(tmp_path, pod=f"keystead-{role}").returncode == 0
+    original = tomllib.loads((tmp_path / f"{role}.toml").read_text())
+    assert tomllib.loads((tmp_path / "role.toml").read_text()) == original | {"trusted_proxies": ["192.0.2.0/28"]}
 
 
 def test_pods_listen_on_ipv6_too(tmp_path: Path) -> None:

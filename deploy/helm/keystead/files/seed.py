@@ -97,14 +97,24 @@ def write_authentication_record(role: str) -> None:
 def name_configurations(role: str) -> None:
     """Give the configurations for this pod the names that its containers ask for."""
     for name, target in {"role": role, "link": f"{role}.link"}.items():
-        if not (RUNTIME / f"{name}.toml").is_symlink():
-            (RUNTIME / f"{name}.toml").symlink_to(CONFIGURATION / f"{target}.toml")
+        (RUNTIME / f"{name}.toml").unlink(missing_ok=True)
+        (RUNTIME / f"{name}.toml").symlink_to(CONFIGURATION / f"{target}.toml")
     sockets = {role: tomllib.loads((CONFIGURATION / f"{role}.toml").read_text())["monitoring"]}
     sockets["link"] = f"unix:{RUNTIME}/link/monitoring"
     processes = "".join(f'"{name}" = "{address}"\n' for name, address in sockets.items())
     (RUNTIME / "metrics.toml").write_text(
         f'host = "::"\nport = 9464\nmonitoring = "unix:{RUNTIME}/metrics/monitoring"\n[processes]\n{processes}'
     )
+
+
+def trust_proxies(networks: list[str]) -> None:
+    """Replace the link to the service's configuration by a copy that lists the chart's load balancers."""
+    path = RUNTIME / "role.toml"
+    text = path.read_text()
+    if "trusted_proxies" in tomllib.loads(text):
+        sys.exit("the ConfigMap keystead-configuration sets trusted_proxies: remove that, or the value trustedProxies")
+    path.unlink()
+    write(path, "".join((*format_fields({"trusted_proxies": networks}), text)).encode(), 0o644)
 
 
 def configure_fetcher(directory: str, authority: str, authority_files: list[str], token_files: dict[str, str]) -> None:
@@ -143,6 +153,8 @@ for source, target in zip(paths[::2], map(Path, paths[1::2]), strict=True):
         (target / "events").mkdir(exist_ok=True)
         share(target / "events")
 name_configurations(role)
+if proxies := os.environ.get("TRUSTED_PROXIES"):
+    trust_proxies(json.loads(proxies))
 if role == "coordinator":
     make_data_directory(RUNTIME / "data")
 if component == "authentication":

@@ -80,6 +80,7 @@ The first container finds out which configuration is for this pod, and names it 
 {{- define "keystead.pod" -}}
 {{- $hasDatabase := and .root.Values.database.authority (has .component (list "coordinator" "authentication" "cryptography" "kmip")) -}}
 {{- $fetcher := and (eq .component "authentication") .root.Values.fetcher.enabled .root.Values.fetcher -}}
+{{- $proxies := (.service | default dict).trustedProxies -}}
 metadata:
   labels:
     {{- include "keystead.labels" . | nindent 4 }}
@@ -135,6 +136,9 @@ spec:
         {{- end }}
         {{- with $fetcher }}
         - {name: FETCHER_SETTINGS, value: {{ include "keystead.fetcher.settings" . | quote }}}
+        {{- end }}
+        {{- with $proxies }}
+        - {name: TRUSTED_PROXIES, value: {{ toJson . | quote }}}
         {{- end }}
       command:
         - /opt/keystead/bin/python
@@ -216,7 +220,8 @@ spec:
       lifecycle:
         preStop: {exec: {command: [/opt/keystead/bin/python, -c, import time; time.sleep(5)]}}
       {{- end }}
-      {{- if and .port (ne .component "kmip") }}{{/* KMIP is not HTTP */}}
+      {{- /* KMIP is not HTTP. A kubelet sends no PROXY header, but its node can be in a range of trusted proxies. */}}
+      {{- if and .port (ne .component "kmip") (not $proxies) }}
       readinessProbe:
         httpGet: {path: /readyz, port: {{ .portName }}, scheme: HTTPS}
         periodSeconds: 5
