@@ -57,7 +57,10 @@ def show(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events."""
+    """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events.
+
+    For a change, ok means that it was approved and that no failure was reported. A crash can prevent that report.
+    """
     from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
 
     filter_options = AuditFilterOptions(
