@@ -290,3 +290,15 @@ def test_a_role_gets_no_certificate():
     role = Identity("arn:aws:iam::111122223333:role/app", "AROA" + "A" * 17)
     with pytest.raises(OperatorError, match="user"):
         add_certificate((role,), role.arn, SimpleNamespace(der=b"certificate", expires=2), 1)
+
+
+def test_restoring_the_policy_shows_the_narrower_one_that_it_replaces(capsys):
+    assert run_kmip_command("add-client", "nas", "--output", "nas") == 0
+    assert run_kmip_command("restore-policy", "nas") == 0
+    assert "removed" not in capsys.readouterr().err
+    store = open_store()
+    root, user = store.identities
+    narrower = '{"Statement":{"Effect":"Deny","Action":"kms:Decrypt","Resource":"*"}}'
+    store.replace_identities((root, replace(user, policies=(narrower,))))
+    assert run_kmip_command("restore-policy", "nas") == 0
+    assert narrower in capsys.readouterr().err

@@ -156,7 +156,6 @@ def write_request(
     preview = preview_request(domain, request)
     if options.fingerprints:
         _require_fingerprints(preview, options.fingerprints)
-    _warn_if_without_effect(change, preview)
     if options.sign_with:
         _print_changed_restrictions(preview)
         for warning in preview.warnings:
@@ -179,11 +178,6 @@ def write_request(
             print_message(error.problem, error.next_step)
     print_message(f"written: {target}; next: {format_command('operator', 'sign', target, '--key', 'FILE')}")
     return ExitStatus.DONE
-
-
-def _warn_if_without_effect(change: change_request.DomainChange, preview: ChangePreview) -> None:
-    if not preview.sections and not isinstance(change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
-        print_message("warning: this request changes nothing but the version of the domain")
 
 
 def _print_changed_restrictions(preview: ChangePreview) -> None:

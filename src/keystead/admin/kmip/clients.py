@@ -128,6 +128,9 @@ def restore_policy(data: Path, name: str, *, as_json: bool) -> int:
         print_json({"arn": user.arn, "policy": KMIP_POLICY_NAME})
     else:
         print_lines(f"{user.arn} has the policy {KMIP_POLICY_NAME}")
+    former = user.inline_policies.get(KMIP_POLICY_NAME)
+    if former not in {None, IDENTITY_POLICY_FOR_KMIP_CLIENTS}:
+        print_message(f"removed from {user.arn}:", f"policy {KMIP_POLICY_NAME}: {former}")
     return ExitStatus.DONE
 
 

@@ -1,4 +1,4 @@
-"""``keystead domain request`` says which restrictions a change removes, and if it changes nothing."""
+"""``keystead domain request`` says which restrictions a change removes."""
 
 from pathlib import Path
 
@@ -36,11 +36,6 @@ def sign_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.
 def test_a_rule_that_is_not_repeated_is_shown_as_removed(sign_change) -> None:
     messages = sign_change("change-rules", "--constitutional", "1 of (ada)")
     assert "- add-domain-key: " in messages
-    assert "changes nothing" not in messages
-
-
-def test_a_request_without_effect_says_so(sign_change) -> None:
-    assert "changes nothing" in sign_change("set-attributes", "ab" * 16)
 
 
 def test_attributes_of_an_unknown_id_are_shown_as_such(sign_change) -> None:
