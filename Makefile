@@ -105,10 +105,10 @@ kubernetes: $(KUBERNETES)/.installed
 system-packages:
 	@PYTHON="$(PYTHON)" .ci/system-packages
 
-$(VENV)/.installed: pyproject.toml requirements/client.lock requirements/build.lock
+$(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
 	@.ci/python-check "$(PYTHON)"
 	@$(BIN)/python -m pip --version >/dev/null 2>&1 || "$(PYTHON)" -m venv $(VENV)
-	$(PIP) --require-hashes -r requirements/client.lock -r requirements/build.lock
+	$(PIP) --require-hashes -r requirements/run.lock -r requirements/build.lock
 	$(PIP) --no-deps --no-build-isolation --no-index -e .
 	@touch $@ && echo "installed: $(BIN)/keystead"
 

@@ -14,6 +14,14 @@ from keystead.bootstrap import ServiceName
 
 def main() -> int:
     """Run the command line and return its exit status."""
+    if sys.platform == "linux":
+        return _run_on_linux()
+    from keystead.cli.platforms import run_client_cli  # noqa: PLC0415
+
+    return run_client_cli(sys.argv[1:])
+
+
+def _run_on_linux() -> int:
     match sys.argv[1:]:
         case ["serve", service, "--config", config, *supervisor] if (
             service in tuple(ServiceName) and len(supervisor) <= 1

@@ -34,9 +34,7 @@ def encrypt(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Encrypt a file or pipe of any size, in the format of the AWS Encryption SDK."""
-    from keystead.client.connection import CLIENT_PACKAGES, ConnectionOptions, require_packages
-
-    require_packages(*CLIENT_PACKAGES)
+    from keystead.client.connection import ConnectionOptions
     from keystead.client.files import FileOptions, encrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
@@ -69,9 +67,7 @@ def decrypt(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Decrypt a file or stream that was encrypted by 'keystead encrypt' or by an AWS Encryption SDK."""
-    from keystead.client.connection import CLIENT_PACKAGES, ConnectionOptions, require_packages
-
-    require_packages(*CLIENT_PACKAGES)
+    from keystead.client.connection import ConnectionOptions
     from keystead.client.files import FileOptions, decrypt_file
 
     pairs = parse_unique_pairs(context, "--context")

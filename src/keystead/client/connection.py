@@ -4,31 +4,25 @@ Configured AWS credentials always win. If they do not work, the command fails: a
 permissions than the user chose, and possibly in another installation. Only without any credentials does a command act
 as the root user of the caller's own ``keystead up`` directory.
 
-This module loads botocore only after checking that it is installed.
+This module loads botocore only when it connects, because that takes long.
 """
 
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from keystead import errors
-from keystead.host import endpoint
-from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.host.optional_packages import format_install_command
-from keystead.host.safe_paths import require_own_directory
-from keystead.host.terminal import print_message
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
     from keystead.client.profile import AwsProfile
 
-CLIENT_PACKAGES: Final = ("aws-encryption-sdk", "botocore", "six")
-"""The packages of the ``client`` extra."""
 _CREDENTIALS_ERROR_AND_ADVICE: Final = (
     errors.ForbiddenError,
     "check the credentials, the region and this computer's clock",
@@ -75,16 +69,6 @@ class ConnectionOptions(msgspec.Struct, frozen=True):
     data: Path | None = None
 
 
-def require_packages(*packages: str) -> None:
-    """Raise NotFoundError, with the command that installs them, unless these packages are installed."""
-    missing = [package for package in packages if find_spec(package.replace("-", "_")) is None]
-    if missing:
-        raise errors.NotFoundError(
-            f"this command needs {', '.join(missing)}",
-            f"run {format_install_command('client', *CLIENT_PACKAGES)}",
-        )
-
-
 @contextmanager
 def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
     """Yield a KMS client, and convert any ServiceError raised in the ``with`` block into an OperatorError."""
@@ -99,7 +83,6 @@ def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
 
 def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient":
     """Return a client with the configured credentials, or else those of the data directory; raises OperatorError."""
-    require_packages("botocore")
     from botocore.credentials import Credentials  # noqa: PLC0415 - see above
 
     from keystead.client.kms_client import KmsClient  # noqa: PLC0415
@@ -109,8 +92,17 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     if profile.credentials is not None:
         url, region = _require_configured_endpoint(profile, options, SETUP_ADVICE)
         credentials, version = profile.credentials, profile.choose_signature_version()
+    elif sys.platform != "linux":
+        raise errors.NotFoundError(
+            "there are no AWS credentials",
+            "choose a configured --profile, or add one with keystead access import; see docs/how-to/laptops.md",
+        )
     else:
-        local, root = _read_local_root_credentials(profile, options, SETUP_ADVICE)
+        from keystead.client.local_host import read_root_credentials  # noqa: PLC0415 - needs Linux
+
+        _require_unconfigured_profile(profile, SETUP_ADVICE)
+        is_named = options.data is not None or bool(os.environ.get("KEYSTEAD_DATA"))
+        local, root = read_root_credentials(choose_data_directory(options), profile.endpoint, is_named=is_named)
         url, region = local.url, options.region or profile.environment_region or local.region
         credentials, version = Credentials(root.access_key_id, root.secret_access_key), "v4"
     return KmsClient(
@@ -124,7 +116,7 @@ def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptio
         raise errors.NotFoundError(
             "there are AWS credentials but no endpoint_url for Keystead, so requests would go to AWS", advice
         )
-    if options.data is not None and endpoint.read_endpoint_file(options.data).url != profile.endpoint:
+    if options.data is not None and _read_local_url(options.data) != profile.endpoint:
         raise errors.UsageError(
             f"the configured AWS credentials are for {profile.endpoint}, not for {options.data}",
             "omit --data, or switch to that directory with keystead env",
@@ -135,38 +127,24 @@ def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptio
     return profile.endpoint, region
 
 
+def _read_local_url(data: Path) -> str:
+    if sys.platform == "linux":
+        from keystead.client.local_host import read_url  # noqa: PLC0415 - needs Linux
+
+        return read_url(data)
+    raise errors.UsageError(f"--data {data} names a Keystead on this computer, which needs Linux", "omit --data")
+
+
 def choose_data_directory(options: ConnectionOptions) -> Path:
     """Return the ``keystead up`` directory that the options or the environment name, or else the default one."""
     return options.data or Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)
 
 
-def _read_local_root_credentials(
-    profile: "AwsProfile", options: ConnectionOptions, advice: str
-) -> tuple[endpoint.Endpoint, endpoint.RootCredentials]:
-    """Read the endpoint and the root user's access key from the data directory of ``keystead up``."""
-    data = choose_data_directory(options)
+def _require_unconfigured_profile(profile: "AwsProfile", advice: str) -> None:
+    """Raise NotFoundError if the user meant to configure credentials, and so must not act as the root user."""
     if profile.is_named:
         raise errors.NotFoundError("the chosen profile has no AWS credentials", advice)
     if profile.unusable_credential_setting:
         raise errors.NotFoundError(
             f"{profile.unusable_credential_setting} is set, but provides no credentials for Keystead", advice
         )
-    if not endpoint.is_development_data_directory(data):
-        raise errors.NotFoundError(
-            f"there are no AWS credentials, and 'keystead up' has not run in {data}",
-            "choose a configured --profile, specify the data directory with --data, or run 'make up'",
-        )
-    # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
-    require_own_directory(data)
-    if options.data is None and not os.environ.get("KEYSTEAD_DATA"):
-        endpoint.require_started_by_this_user(data)
-    local, root = endpoint.read_endpoint_file(data), endpoint.read_credentials(data)
-    if profile.endpoint not in {None, local.url}:
-        raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {profile.endpoint}", advice)
-    if root is None:
-        raise errors.NotFoundError(
-            f"the data directory {data} does not store an access key for the root user",
-            endpoint.suggest_new_access_key(data),
-        )
-    print_message(f"no AWS credentials are configured; acting as the root user of {data}")
-    return local, root

@@ -1,6 +1,5 @@
 """``keystead access import``: adds a profile from ``keystead access grant`` to this user's AWS configuration."""
 
-import os
 import re
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -9,10 +8,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.client import profile_file
+from keystead.client import aws_files, profile_file
 from keystead.client.kms_client import CallerIdentity, KmsClient, build_credentials
 from keystead.client.login.http_requests import require_secure_url
 from keystead.client.output_file import create_output_file
+from keystead.client.streams import read_file
 from keystead.core.text import decode_text
 from keystead.host.terminal import ExitStatus, print_json, print_message
 
@@ -23,11 +23,11 @@ _SECTION_START_PATTERN: Final = re.compile(r"^(?=\[)", re.MULTILINE)
 def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) -> int:
     """Check that the profile in a file works, and then install it; raises OperatorError."""
     profile = _read_profile(file, name)
-    config = Path(os.environ.get("AWS_CONFIG_FILE") or "~/.aws/config").expanduser().resolve()
-    credentials = Path(os.environ.get("AWS_SHARED_CREDENTIALS_FILE") or "~/.aws/credentials").expanduser().resolve()
+    config = aws_files.locate_config_file().resolve()
+    credentials = aws_files.locate_credentials_file().resolve()
     ca_bundle = config.with_name(f"keystead-{profile.name}-ca.pem")
     headings = {profile.name, f"profile {profile.name}", f"services keystead-{profile.name}"}
-    before = {path: _read_text(path) if path.exists() else "" for path in (config, credentials)}
+    before = {path: aws_files.read_settings(path) for path in (config, credentials)}
     kept = {path: _remove_sections(text, headings) for path, text in before.items()}
     if kept != before and not force:
         raise errors.ForbiddenError(
@@ -84,11 +84,7 @@ def _identify_caller(profile: profile_file.Profile) -> CallerIdentity:
 
 def _read_text(path: Path) -> str:
     try:
-        return decode_text(path.read_bytes())
-    except OSError as error:
-        raise errors.NotFoundError(
-            f"cannot read {path}: {error.strerror}", "check the path and its permissions"
-        ) from None
+        return decode_text(read_file(path))
     except errors.FormatError:
         raise errors.ForbiddenError(f"cannot read {path} as text", "save the file as UTF-8") from None
 
@@ -106,7 +102,7 @@ def _get_heading(section: str) -> str:
 
 
 def _append_sections(text: str, sections: str) -> bytes:
-    return f"{text.rstrip()}\n\n{sections}".lstrip("\n").encode()
+    return aws_files.encode_settings(f"{text.rstrip()}\n\n{sections}".lstrip("\n"))
 
 
 def _replace_file(path: Path, content: bytes) -> None:

@@ -15,6 +15,7 @@ from keystead.client.connection import ConnectionOptions, connect
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import build_report
 from keystead.client.output_file import create_output_file, require_unused_path
+from keystead.client.streams import read_file
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
@@ -46,7 +47,7 @@ class CreateKeyOptions(msgspec.Struct, frozen=True, kw_only=True):
 def read_policy_file(path: Path) -> str:
     """Return the text of a key policy, which the service validates; raises OperatorError."""
     try:
-        return decode_text(_read_file(path))
+        return decode_text(read_file(path))
     except errors.FormatError as error:
         raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
@@ -165,7 +166,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
     """Ask for confirmation, then suspend a key so that only the matching RSA private key can reinstate it."""
     try:
-        public_key = owner_keys.convert_public_key_to_der(_read_file(file))
+        public_key = owner_keys.convert_public_key_to_der(read_file(file))
     except errors.FormatError as error:
         advice = "export the public key with openssl pkey -in PRIVATE-KEY -pubout"
         raise errors.ForbiddenError(f"cannot use {file}: {error}", advice) from None
@@ -198,7 +199,7 @@ def suspend_key_by_exporting_it(
         with create_output_file(file, overwrite=False, advice=advice) as output:
             output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
-        client.request("Keystead.ConfirmHandover", KeyId=key_id, SealedKeyDigest=sha256(_read_file(file)).hex())
+        client.request("Keystead.ConfirmHandover", KeyId=key_id, SealedKeyDigest=sha256(read_file(file)).hex())
     detail = f"to use it again: {shlex.join(('keystead', 'key', 'reinstate', key, '--sealed-key', str(file)))}"
     return _print_result(
         key_id, "suspended", f"{key} is suspended, and {file} is its only copy", detail, as_json=as_json
@@ -211,7 +212,7 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
     ``file`` is either the owner's private key, which never leaves this computer, or the file to which the key was
     exported when it was suspended.
     """
-    content = _read_file(file)
+    content = read_file(file)
     with connect(options) as client:
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend", "keystead:ReinstateKey")
@@ -289,15 +290,6 @@ def _infer_usage(spec: str | None) -> str | None:
     if len(usages) > 1:
         raise errors.UsageError(f"the spec {spec} has several usages", f"add --usage {' or --usage '.join(usages)}")
     return next(iter(usages), None)
-
-
-def _read_file(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise errors.NotFoundError(
-            f"cannot read {path}: {error.strerror}", "check the path and its permissions"
-        ) from None
 
 
 def _print_result(key_id: str, result: str, *message: str, as_json: bool) -> int:

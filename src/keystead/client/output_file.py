@@ -1,15 +1,17 @@
 """Writes a file that appears under its name only when it is complete and durable."""
 
 import os
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.system import fsync_directory
 from keystead.primitives.randomness import SystemRandomness
 
+BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
+"""Without it, Windows changes line ends, and stops reading at the byte 0x1A."""
 _FILE_MODE: Final = 0o600
 _TEMPORARY_NAME_BYTES: Final = 8
 
@@ -24,6 +26,8 @@ def require_unused_path(path: Path, advice: str) -> None:
 def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[BinaryIO]:
     """Yield a temporary file that only this user can read, and move it to ``path`` if the ``with`` block succeeds.
 
+    On Windows, the file has the permissions of its directory instead.
+
     If the block fails, nothing remains and an existing file is unchanged. Raises OperatorError. If ``path`` exists and
     ``overwrite`` is false, the error shows ``advice`` to the user as its hint.
     """
@@ -36,7 +40,7 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
         with open(_open_temporary_file(temporary), "wb") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())
+            _sync_to_disk(file.fileno())
             if not temporary.exists():
                 # Python calls linkat(2), which follows the /proc link, only if it gets a directory descriptor. The
                 # descriptor itself is ignored, because the path is absolute.
@@ -45,7 +49,7 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
             # Fails if the file has appeared meanwhile. Unlike a hard link, this works on every file system.
             path.touch(_FILE_MODE, exist_ok=False)
         temporary.replace(path)
-        fsync_directory(path.parent)
+        _sync_directory(path.parent)
     except FileExistsError:
         raise ForbiddenError(f"{path} already exists", advice) from None
     except OSError as error:
@@ -60,9 +64,28 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
 def _open_temporary_file(temporary: Path) -> int:
     """Open an unnamed file (``O_TMPFILE``), which vanishes even if this process is killed.
 
-    If the file system does not support that, create the file ``temporary`` instead.
+    Only Linux has such files, and not on NFS or FAT. Elsewhere, create the file ``temporary`` instead.
     """
-    try:
-        return os.open(temporary.parent, os.O_TMPFILE | os.O_WRONLY, _FILE_MODE)
-    except OSError:  # NFS and FAT do not support such files
-        return os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY, _FILE_MODE)
+    if unnamed := getattr(os, "O_TMPFILE", None):
+        with suppress(OSError):
+            return os.open(temporary.parent, unnamed | os.O_WRONLY, _FILE_MODE)
+    return os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY_FLAG, _FILE_MODE)
+
+
+def _sync_directory(directory: Path) -> None:
+    if sys.platform != "win32":  # Windows cannot open a directory like a file
+        descriptor = os.open(directory, os.O_RDONLY)
+        try:
+            _sync_to_disk(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def _sync_to_disk(descriptor: int) -> None:
+    os.fsync(descriptor)
+    if sys.platform == "darwin":
+        import fcntl  # noqa: PLC0415 - Windows has none
+
+        # On macOS, fsync leaves the data in the drive's cache, and the file may be the only copy of a suspended key.
+        with suppress(OSError):  # network file systems do not support this
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)

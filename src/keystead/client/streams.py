@@ -4,16 +4,17 @@ import os
 import re
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from keystead import errors
-from keystead.client.output_file import create_output_file
+from keystead.client.output_file import BINARY_FLAG, create_output_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0
 STDOUT_DESCRIPTOR: Final = 1
+_STANDARD_OUTPUT_NAMES: Final = (STANDARD_STREAM_ARGUMENT, "/dev/stdout")
 _DESCRIPTOR_PATH_PATTERN: Final = re.compile(r"(?:/dev|/proc/self)/fd/([0-9]{1,9})")
 
 
@@ -36,6 +37,12 @@ class CountingSource:
         self.bytes_read += len(chunk)
         return chunk
 
+    def close(self) -> None:
+        """Close the descriptor, if it is still open."""
+        descriptor, self.descriptor = self.descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
+
 
 @contextmanager
 def open_source(source: str) -> Iterator[CountingSource]:
@@ -44,14 +51,20 @@ def open_source(source: str) -> Iterator[CountingSource]:
         descriptor = (
             os.dup(STDIN_DESCRIPTOR)
             if source == STANDARD_STREAM_ARGUMENT
-            else os.open(source, os.O_RDONLY | getattr(os, "O_BINARY", 0))
+            else os.open(source, os.O_RDONLY | BINARY_FLAG)
         )
     except OSError as error:
         raise _build_read_error(source, error) from None
+    with closing(CountingSource(descriptor, source)) as opened:
+        yield opened
+
+
+def read_file(path: Path) -> bytes:
+    """Return the content of a file that the user has named; raises NotFoundError."""
     try:
-        yield CountingSource(descriptor, source)
-    finally:
-        os.close(descriptor)
+        return path.read_bytes()
+    except OSError as error:
+        raise _build_read_error(str(path), error) from None
 
 
 def _build_read_error(source: str, error: OSError) -> errors.OperatorError:
@@ -68,10 +81,12 @@ def describe_source(source: str) -> str:
 def is_standard_output(output: str) -> bool:
     """Return whether an output argument means standard output, under any name such as /dev/stdout."""
     try:
-        is_same_file = os.path.samestat(Path(output).stat(), os.fstat(STDOUT_DESCRIPTOR))
+        status = Path(output).stat()
+        # On Windows, all pipes and devices, such as NUL, have the file number 0.
+        is_same_file = status.st_ino != 0 and os.path.samestat(status, os.fstat(STDOUT_DESCRIPTOR))
     except OSError:
         is_same_file = False
-    return output == STANDARD_STREAM_ARGUMENT or (is_same_file and output != os.devnull)
+    return output in _STANDARD_OUTPUT_NAMES or (is_same_file and output != os.devnull)
 
 
 def is_stream(output: str) -> bool:
@@ -101,6 +116,7 @@ def open_output(output: str, source: CountingSource, *, force: bool) -> Iterator
         advice = "choose another file with --output, or overwrite it with --force"
         with create_output_file(path, overwrite=force, advice=advice) as file:
             yield file
+            source.close()  # the output may replace the input, and Windows cannot replace an open file
         return
     descriptor = _find_descriptor(output)
     try:

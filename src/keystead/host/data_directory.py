@@ -4,10 +4,10 @@ It is the working directory of every service, and paths in configuration files a
 moved, and socket paths stay below the kernel's length limit.
 """
 
-import fcntl
 import os
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -17,12 +17,15 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import builtin_database
 from keystead.host.config.toml_io import dump, load
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY as DEFAULT_DATA_DIRECTORY  # noqa: PLC0414 - commands import it from here
 from keystead.host.safe_paths import require_own_directory
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.host.volumes import require_mounted
 from keystead.identifiers import PARTITION, is_account_id, is_region
 
-DEFAULT_DATA_DIRECTORY: Final = Path("keystead-data")
+with suppress(ImportError):  # Windows has none, but loads this module for the help texts of commands
+    import fcntl
+
 DEFAULT_ACCOUNT: Final = "000000000000"
 DEFAULT_REGION: Final = "us-east-1"
 

@@ -18,6 +18,7 @@ from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
 from keystead.host.system import HostDisk
+from keystead.host.terminal import format_export_commands as format_export_commands  # noqa: PLC0414
 
 T = TypeVar("T", bound=msgspec.Struct)
 
@@ -227,13 +228,6 @@ def build_client_environment(data: Path) -> dict[str, str]:
         environment["AWS_ACCESS_KEY_ID"] = credentials.access_key_id
         environment["AWS_SECRET_ACCESS_KEY"] = credentials.secret_access_key
     return environment
-
-
-def format_export_commands(environment: Mapping[str, str]) -> list[str]:
-    """Return shell commands that set these variables."""
-    # A session token or profile from another account would break these credentials.
-    others = ["unset AWS_SESSION_TOKEN AWS_PROFILE"] if "AWS_ACCESS_KEY_ID" in environment else []
-    return [*others, *(f"export {name}={shlex.quote(value)}" for name, value in environment.items())]
 
 
 def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:

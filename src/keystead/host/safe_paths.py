@@ -17,8 +17,7 @@ import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError
 
-_READ_FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK  # does not block on a named pipe
-EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 """Flags that create a new file, and never follow a symbolic link."""
 _MAX_SYMLINKS: Final = 40
 """The same limit as the kernel's."""
@@ -153,13 +152,13 @@ def read_regular_file(path: Path, directory: int | None = None) -> bytes:
     """
     name = path if directory is None else path.name
     try:
-        descriptor = os.open(name, _READ_FLAGS | os.O_NOFOLLOW, dir_fd=directory)
+        descriptor = _open_for_reading(name, directory, os.O_NOFOLLOW)
     except OSError:
         status = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if not stat.S_ISLNK(status.st_mode):
             raise
         _require_trusted_symlink_owner(path, status)
-        descriptor = os.open(name, _READ_FLAGS, dir_fd=directory)
+        descriptor = _open_for_reading(name, directory)
     return _read_and_close(descriptor, path)
 
 
@@ -168,7 +167,12 @@ def read_shared_file(path: Path) -> bytes:
 
     A named pipe is rejected, because waiting for its writer could block forever.
     """
-    return _read_and_close(os.open(path, _READ_FLAGS), path)
+    return _read_and_close(_open_for_reading(path), path)
+
+
+def _open_for_reading(name: Path | str, directory: int | None = None, flags: int = 0) -> int:
+    # Without O_NONBLOCK, this would block on a named pipe.
+    return os.open(name, os.O_RDONLY | os.O_NONBLOCK | flags, dir_fd=directory)
 
 
 def _read_and_close(descriptor: int, path: Path) -> bytes:

@@ -1,6 +1,5 @@
 """The host's clock, disk and append-only log: implementations of the protocols in ``core.ports``."""
 
-import fcntl
 import os
 import time
 from collections.abc import Iterator
@@ -14,12 +13,13 @@ from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.clock import HostClock as HostClock  # noqa: PLC0414 - services import their adapters from here
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_shared_file, require_trusted_link
 
+with suppress(ImportError):  # Windows has none, but loads this module for the help texts of commands
+    import fcntl
+
 _SCHEDSTAT_FILE: Final = Path("/proc/self/schedstat")
 _FILE_MODE: Final = 0o600
 _PUBLIC_FILE_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o700
-_LOG_FILE_FLAGS: Final = os.O_WRONLY | os.O_DSYNC | os.O_CLOEXEC
-"""With O_DSYNC, each write is durable when it returns."""
 _PREALLOCATION_BYTES: Final = 1024 * 1024
 """A log file is extended by this much ahead of its data."""
 _MAX_UNSYNCED_BYTES: Final = 256 * 1024
@@ -191,7 +191,7 @@ class HostLog:
             # Preallocate the space now, so that this call fails on a nearly full disk. Otherwise each failed append
             # would start another short file.
             HostDisk(self._directory).write(self._locate_file(number).name, content + bytes(_PREALLOCATION_BYTES))
-            self._file = os.open(self._locate_file(number), _LOG_FILE_FLAGS)
+            self._file = self._open_file(number)
         self._number = number
         self._end = len(content)
         self._allocated = self._end + _PREALLOCATION_BYTES
@@ -219,7 +219,7 @@ class HostLog:
         with _translate_disk_errors():
             if number != self._number or self._file < 0:
                 self.close_without_truncating()
-                self._file, self._number = os.open(self._locate_file(number), _LOG_FILE_FLAGS), number
+                self._file, self._number = self._open_file(number), number
             self._end, self._allocated = end, os.fstat(self._file).st_size
 
     def close(self) -> None:
@@ -273,6 +273,10 @@ class HostLog:
         while rest:
             written = os.pwrite(self._file, rest, offset)
             rest, offset = rest[written:], offset + written
+
+    def _open_file(self, number: int) -> int:
+        # With O_DSYNC, each write is durable when it returns.
+        return os.open(self._locate_file(number), os.O_WRONLY | os.O_DSYNC | os.O_CLOEXEC)
 
     def _locate_file(self, number: int) -> Path:
         return self._directory / f"{number}.log"

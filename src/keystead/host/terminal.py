@@ -8,8 +8,10 @@ A service that cannot start writes the reason to a pipe that its supervisor read
 distinguish a startup error from a crash.
 """
 
+import io
 import os
 import select
+import shlex
 import sys
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -25,7 +27,7 @@ from keystead.core.printable import escape_unprintable
 
 _STDOUT_DESCRIPTOR: Final = 1
 _STDERR_DESCRIPTOR: Final = 2
-_TERMINAL_DEVICE_PATH: Final = Path("/dev/tty")
+_TERMINAL_DEVICE_PATH: Final = Path("CONOUT$" if sys.platform == "win32" else "/dev/tty")
 _MAX_PIPE_MESSAGE_BYTES: Final = 4096
 """A pipe accepts at least this many bytes atomically (pipe(7))."""
 
@@ -71,6 +73,13 @@ def stream_lines(lines: Iterable[str]) -> bool:
     return True
 
 
+def format_export_commands(environment: Mapping[str, str]) -> list[str]:
+    """Return shell commands that set these variables."""
+    # A session token or profile from another account would break these credentials.
+    others = ["unset AWS_SESSION_TOKEN AWS_PROFILE"] if "AWS_ACCESS_KEY_ID" in environment else []
+    return [*others, *(f"export {name}={shlex.quote(value)}" for name, value in environment.items())]
+
+
 def is_interactive() -> bool:
     """Return whether a user is at a terminal, and no program captures the output."""
     return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
@@ -95,6 +104,16 @@ def try_print_lines(*lines: str) -> None:
     _try_to_write(_STDOUT_DESCRIPTOR, _format_lines(lines))
 
 
+def use_utf8_and_line_feeds() -> None:
+    """Make standard output and error write the same bytes as on Linux.
+
+    Into a pipe or file, Python on Windows writes a legacy code page, which JSON does not allow, and carriage returns.
+    """
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
+
+
 def reopen_closed_standard_streams() -> None:
     """Open /dev/null for each of standard input, output and error that is closed.
 
@@ -116,7 +135,8 @@ def _format_lines(lines: Iterable[str]) -> str:
 def _try_to_write(descriptor: int, text: str) -> None:
     # Not through Python's buffers: they would keep what cannot be written, and raise when the process exits.
     with suppress(OSError):
-        if select.select([], [descriptor], [], 0)[1]:  # false after Ctrl-S, which pauses the terminal
+        # A terminal is not writable after Ctrl-S. Windows can ask this only of sockets.
+        if sys.platform == "win32" or select.select([], [descriptor], [], 0)[1]:
             os.write(descriptor, text.encode(errors="backslashreplace"))
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from keystead.core.printable import escape_formulas, escape_unprintable
 from keystead.errors import UsageError
-from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, find_main_data_directory
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -31,7 +31,7 @@ def format_time(milliseconds: int) -> str:
     """Format a Unix time in ISO 8601. Never fails, because the number may come from an untrusted file."""
     try:
         return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="seconds")
-    except (ValueError, OverflowError):
+    except (ValueError, OverflowError, OSError):
         return "an invalid time"
 
 
@@ -74,6 +74,7 @@ def format_start_command(data: Path) -> str:
     Data in a production host's staging directory needs ``keystead init --start``. Any other needs ``keystead up``.
     """
     from keystead.host.config import production  # noqa: PLC0415 - few commands need it
+    from keystead.host.data_directory import find_main_data_directory  # noqa: PLC0415
 
     if data.absolute() == production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
         return (

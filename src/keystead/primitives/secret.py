@@ -4,7 +4,7 @@ Python's ``bytes`` cannot be overwritten, and its allocator leaves copies behind
 arena that this file maps itself: ``memfd_secret`` memory, which not even the kernel maps, or else locked memory. The
 arena hands out blocks whose sizes are powers of two, and reuses them after they are wiped. For the ``bytes`` that a
 library returns, ``erase`` overwrites the object in place. Library calls may leave other copies that this file cannot
-reach (L2).
+reach (L2). On macOS and Windows, where only client commands run, the arena is ordinary memory.
 
 Example::
 
@@ -17,59 +17,63 @@ import ctypes
 import hmac
 import mmap
 import os
+import sys
 from types import TracebackType
 from typing import Final, NoReturn, Protocol, Self, TypeAlias
 
 _SYS_MEMFD_SECRET: Final = 447
 """Number of the system call, the same on every architecture."""
-_CLOSE_ON_EXEC: Final = os.O_CLOEXEC
 _MIN_ALLOCATION_BYTES: Final = 32
 _MAX_CHUNK_BYTES: Final = 64 * 1024
 
-_libc = ctypes.CDLL(None, use_errno=True)
 Buffer: TypeAlias = bytes | bytearray | memoryview
 _BYTES_OBJECT_HEADER_SIZE: Final = bytes.__basicsize__ - 1
-_explicit_bzero: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(
-    ("explicit_bzero", ctypes.PyDLL(None))
-)
-"""explicit_bzero(3), called without releasing the GIL, which would take longer."""
 
+if sys.platform == "linux":
+    _libc = ctypes.CDLL(None, use_errno=True)
+    _explicit_bzero: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(
+        ("explicit_bzero", ctypes.PyDLL(None))
+    )
+    """explicit_bzero(3), called without releasing the GIL, which would take longer."""
 
-def _map_secret_memory(size: int) -> mmap.mmap | None:
-    descriptor = _libc.syscall(_SYS_MEMFD_SECRET, _CLOSE_ON_EXEC)
-    if descriptor < 0:
-        return None
-    try:
-        os.ftruncate(descriptor, size)
-        mapping = mmap.mmap(descriptor, size, mmap.MAP_SHARED)
-    except OSError:  # the limit of locked memory is reached
-        return None
-    finally:
-        os.close(descriptor)
-    if not _can_allocate_all_pages(mapping):
-        mapping.close()
-        return None
-    mapping[:] = bytes(size)
-    return mapping
+    def _map_secret_memory(size: int) -> mmap.mmap | None:
+        descriptor = _libc.syscall(_SYS_MEMFD_SECRET, os.O_CLOEXEC)
+        if descriptor < 0:
+            return None
+        try:
+            os.ftruncate(descriptor, size)
+            mapping = mmap.mmap(descriptor, size, mmap.MAP_SHARED)
+        except OSError:  # the limit of locked memory is reached
+            return None
+        finally:
+            os.close(descriptor)
+        if not _can_allocate_all_pages(mapping):
+            mapping.close()
+            return None
+        mapping[:] = bytes(size)
+        return mapping
 
+    def _can_allocate_all_pages(mapping: mmap.mmap) -> bool:
+        """Return whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
 
-def _can_allocate_all_pages(mapping: mmap.mmap) -> bool:
-    """Return whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
+        Newer kernels charge a page to the user's memory limit only when it is first written. Beyond that limit, a
+        direct write would kill this process with SIGBUS. The check therefore writes through a system call, which
+        returns an error instead.
+        """
+        address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
+        pages = range(address, address + len(mapping), mmap.PAGESIZE)
+        return all(_libc.sigprocmask(0, None, ctypes.c_void_p(page)) == 0 for page in pages)
 
-    Newer kernels charge a page to the user's memory limit only when it is first written. Beyond that limit, a direct
-    write would kill this process with SIGBUS. The check therefore writes through a system call, which returns an error
-    instead.
-    """
-    address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
-    pages = range(address, address + len(mapping), mmap.PAGESIZE)
-    return all(_libc.sigprocmask(0, None, ctypes.c_void_p(page)) == 0 for page in pages)
+    def _map_locked_memory(size: int) -> tuple[mmap.mmap, bool]:
+        mapping = mmap.mmap(-1, size, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
+        mapping.madvise(mmap.MADV_DONTDUMP)
+        address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
+        return mapping, _libc.mlock(ctypes.c_void_p(address), ctypes.c_size_t(size)) == 0
 
+else:
 
-def _map_locked_memory(size: int) -> tuple[mmap.mmap, bool]:
-    mapping = mmap.mmap(-1, size, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-    mapping.madvise(mmap.MADV_DONTDUMP)
-    address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
-    return mapping, _libc.mlock(ctypes.c_void_p(address), ctypes.c_size_t(size)) == 0
+    def _explicit_bzero(address: int, size: int) -> None:
+        ctypes.memset(address, 0, size)
 
 
 class ProtectedMemoryArena:
@@ -81,8 +85,6 @@ class ProtectedMemoryArena:
         self._next_size: dict[int, int] = {}
         """The size of the next mapping, by block size. It starts at one page, because locked memory is limited, and
         doubles so that few mappings are needed.
-
-        It starts small and doubles: pages and descriptors are scarce.
         """
         self.is_secret_memory = True
         """Whether all memory so far is ``memfd_secret`` memory."""
@@ -114,12 +116,16 @@ class ProtectedMemoryArena:
         return blocks
 
     def _map_memory(self, size: int) -> mmap.mmap:
-        mapping = _map_secret_memory(size)
-        if mapping is None:
-            self.is_secret_memory = False
-            mapping, locked = _map_locked_memory(size)
-            self.is_locked = self.is_locked and locked
-        mapping.madvise(mmap.MADV_DONTFORK)
+        if sys.platform == "linux":
+            mapping = _map_secret_memory(size)
+            if mapping is None:
+                self.is_secret_memory = False
+                mapping, locked = _map_locked_memory(size)
+                self.is_locked = self.is_locked and locked
+            mapping.madvise(mmap.MADV_DONTFORK)
+        else:
+            mapping = mmap.mmap(-1, size)
+            self.is_secret_memory = self.is_locked = False
         self.mapped_bytes += size
         return mapping
 
@@ -263,4 +269,5 @@ def _reset_arena_after_fork() -> None:
     _arena = ProtectedMemoryArena()
 
 
-os.register_at_fork(before=_record_owner_before_fork, after_in_child=_reset_arena_after_fork)
+if sys.platform == "linux":
+    os.register_at_fork(before=_record_owner_before_fork, after_in_child=_reset_arena_after_fork)

@@ -2,10 +2,9 @@
 
 import configparser
 import os
-from pathlib import Path
 
-from keystead.core.text import decode_text
-from keystead.errors import FormatError
+from keystead.client import aws_files
+from keystead.errors import OperatorError
 
 
 def find_ca_bundle(role: str) -> str:
@@ -15,11 +14,10 @@ def find_ca_bundle(role: str) -> str:
     ``credential_process`` names the role, preferring the one in ``AWS_PROFILE``. If no profile names the role, it uses
     ``AWS_PROFILE`` or the default profile.
     """
-    path = Path(os.environ.get("AWS_CONFIG_FILE") or "~/.aws/config")
     profiles = configparser.RawConfigParser(strict=False)
     try:
-        profiles.read_string(decode_text(path.expanduser().read_bytes()))
-    except (OSError, FormatError, configparser.Error):
+        profiles.read_string(aws_files.read_settings(aws_files.locate_config_file()))
+    except (OSError, OperatorError, configparser.Error):
         return ""
     selected = os.environ.get("AWS_PROFILE") or "default"
     sections = [name for name in profiles.sections() if name.split() in (["profile", selected], [selected])]

@@ -49,7 +49,7 @@ class BrowserSignIn(msgspec.Struct, frozen=True, tag=True):
 
 def has_browser() -> bool:
     """Return whether this computer can show a web page to the user."""
-    return sys.platform == "darwin" or any(map(os.environ.get, _BROWSER_VARIABLES))
+    return sys.platform in {"darwin", "win32"} or any(map(os.environ.get, _BROWSER_VARIABLES))
 
 
 def check_redirect_uri(uri: str, port: int) -> None:
@@ -150,7 +150,8 @@ class _RequestReader:
 
     def __init__(self, listeners: Sequence[int]) -> None:
         self._selector = selectors.DefaultSelector()
-        self._listeners = [socket.socket(fileno=descriptor) for descriptor in listeners]
+        # Duplicates, because the originals are closed by whoever opened them.
+        self._listeners = [socket.socket(fileno=socket.dup(descriptor)) for descriptor in listeners]
         self._received: dict[socket.socket, bytes] = {}
         for listener in self._listeners:
             listener.settimeout(0)

@@ -1,16 +1,15 @@
 """Caches tokens and credentials in the user's cache directory, readable only by that user."""
 
-import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.host.safe_paths import resolve_private_directory
-from keystead.host.system import HostDisk
+from keystead.client.login.directory_lock import lock_private_directory
+from keystead.client.output_file import create_output_file
 from keystead.host.terminal import print_to_terminal
 from keystead.primitives.digest import sha256
 
@@ -28,7 +27,7 @@ class LoginCache:
     """Stores each value in its own file, identified by the value's type and a cache key."""
 
     def __init__(self, directory: Path, lock_descriptors: tuple[int, ...] = ()) -> None:
-        self._disk = HostDisk(directory)
+        self._directory = directory
         self.lock_descriptors = lock_descriptors
         """A process that inherits these file descriptors keeps the cache locked."""
 
@@ -38,23 +37,26 @@ class LoginCache:
 
         Other commands show this prompt while they wait for the cache's lock.
         """
-        self._disk.write(_PENDING_SIGN_IN_PROMPT_FILE, instruction.encode())
+        self._write_file(_PENDING_SIGN_IN_PROMPT_FILE, instruction.encode())
         try:
             yield
         finally:
-            self._disk.remove(_PENDING_SIGN_IN_PROMPT_FILE)
+            (self._directory / _PENDING_SIGN_IN_PROMPT_FILE).unlink(missing_ok=True)
 
     def read(self, kind: type[T], *cache_key: str) -> T | None:
         """Return the cached value, or None if there is none or it is malformed."""
-        content = self._disk.read(_make_file_name(kind, cache_key))
         try:
-            return None if content is None else msgspec.json.decode(content, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+            return msgspec.json.decode((self._directory / _make_file_name(kind, cache_key)).read_bytes(), type=kind)
+        except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
             return None
 
     def write(self, value: msgspec.Struct, *cache_key: str) -> None:
         """Store a value, replacing the previous one."""
-        self._disk.write(_make_file_name(type(value), cache_key), msgspec.json.encode(value))
+        self._write_file(_make_file_name(type(value), cache_key), msgspec.json.encode(value))
+
+    def _write_file(self, name: str, content: bytes) -> None:
+        with create_output_file(self._directory / name, overwrite=True, advice="") as file:
+            file.write(content)
 
 
 def _make_file_name(kind: type[msgspec.Struct], cache_key: tuple[str, ...]) -> str:
@@ -69,18 +71,13 @@ def lock_cache(directory: Path) -> Iterator[LoginCache]:
     Raises ForbiddenError if other users could replace the files.
     """
     directory.mkdir(_DIRECTORY_MODE, parents=True, exist_ok=True)
-    resolve_private_directory(directory)
-    disk, lock = HostDisk(directory), os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            if instruction := disk.read(_PENDING_SIGN_IN_PROMPT_FILE):
-                print_to_terminal(
-                    "finish the sign-in that another command began:", instruction.decode(errors="replace")
-                )
-            fcntl.flock(lock, fcntl.LOCK_EX)
-        (directory / _PENDING_SIGN_IN_PROMPT_FILE).unlink(missing_ok=True)  # left by a command that was killed
-        yield LoginCache(directory, (lock,))
-    finally:
-        os.close(lock)
+    prompt = directory / _PENDING_SIGN_IN_PROMPT_FILE
+
+    def show_prompt() -> None:
+        with suppress(OSError):
+            instruction = prompt.read_bytes().decode(errors="replace")
+            print_to_terminal("finish the sign-in that another command began:", instruction)
+
+    with lock_private_directory(directory, before_waiting=show_prompt) as descriptors:
+        prompt.unlink(missing_ok=True)  # left by a command that was killed
+        yield LoginCache(directory, descriptors)

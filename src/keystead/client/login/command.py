@@ -16,7 +16,7 @@ from keystead.client.login.provider import OidcClient, ProviderMetadata, TokenAn
 from keystead.client.login.role import RoleDenied, TokenRefused, assume_role
 from keystead.client.login.waiter import PendingSignIn, wait_for_sign_in
 from keystead.errors import OperatorError
-from keystead.host.system import HostClock
+from keystead.host.clock import HostClock
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.primitives.randomness import SystemRandomness
 

@@ -2,6 +2,7 @@
 
 The AWS SDK for Go kills a credential process after 60 seconds, which is often less than a person needs. The waiting
 process survives that and caches the tokens, so the next command succeeds. It inherits the lock of the cache.
+On Windows, which can pass on neither that lock nor the listening sockets, the command itself waits.
 """
 
 import subprocess
@@ -38,10 +39,12 @@ class _SignInFailure(msgspec.Struct, frozen=True):
 
 
 def wait_for_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
-    """Start a helper process that completes the sign-in, and return the tokens that it caches.
+    """Complete the sign-in, and cache and return the tokens; raises OperatorError."""
+    wait = _finish_sign_in if sys.platform == "win32" else _wait_in_helper_process
+    return wait(pending, cache)
 
-    Raises OperatorError.
-    """
+
+def _wait_in_helper_process(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
     listeners = pending.flow.listeners if isinstance(pending.flow, browser.BrowserSignIn) else ()
     ended = subprocess.run(  # noqa: S603 - this module, with no arguments from outside
         # Without -P, Python would import modules from the current directory, which may be an untrusted checkout.
@@ -64,17 +67,21 @@ def wait_for_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
     return tokens
 
 
-def _wait_for_sign_in_and_cache_tokens(pending: PendingSignIn) -> None:
+def _finish_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
+    if isinstance(pending.flow, browser.BrowserSignIn):
+        tokens = browser.finish_sign_in(pending.provider, pending.client, pending.flow)
+    else:
+        tokens = device.finish_sign_in(pending.provider, pending.client, pending.flow, time.sleep)
+    cache.write(tokens, *pending.cache_key)
+    return tokens
+
+
+def _run_helper_process(pending: PendingSignIn) -> None:
     try:
-        if isinstance(pending.flow, browser.BrowserSignIn):
-            tokens = browser.finish_sign_in(pending.provider, pending.client, pending.flow)
-        else:
-            tokens = device.finish_sign_in(pending.provider, pending.client, pending.flow, time.sleep)
+        _finish_sign_in(pending, LoginCache(Path(pending.cache_directory)))
     except OperatorError as error:
         print_json(_SignInFailure(type(error).__name__, error.problem, error.next_step))
-    else:
-        LoginCache(Path(pending.cache_directory)).write(tokens, *pending.cache_key)
 
 
 if __name__ == "__main__":
-    _wait_for_sign_in_and_cache_tokens(msgspec.json.decode(sys.stdin.buffer.read(), type=PendingSignIn))
+    _run_helper_process(msgspec.json.decode(sys.stdin.buffer.read(), type=PendingSignIn))

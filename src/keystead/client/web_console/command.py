@@ -9,7 +9,7 @@ from keystead.client.connection import ConnectionOptions, create_client
 from keystead.client.web_console.server import ConsoleServer
 from keystead.client.web_console.sessions import SessionStore
 from keystead.errors import OperatorError
-from keystead.host.system import HostClock
+from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_message, try_print_lines
 from keystead.primitives.randomness import SystemRandomness
 

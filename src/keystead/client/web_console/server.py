@@ -80,7 +80,8 @@ class ServiceClient(Protocol):
 class ConsoleServer(ThreadingTCPServer):
     """An HTTP server on the loopback address. Set ``sessions`` before serving; its login links need the port."""
 
-    allow_reuse_address = True
+    # On Windows, this option would let a second program listen on the same port and receive the page's requests.
+    allow_reuse_address = sys.platform != "win32"
     daemon_threads = True
     request_queue_size = 64
     sessions: SessionStore

@@ -1,0 +1,42 @@
+"""Reads the data directory of a Keystead on this computer. This is the only part of the client that needs Linux."""
+
+from pathlib import Path
+
+from keystead import errors
+from keystead.client.profile import SETUP_ADVICE
+from keystead.host import endpoint
+from keystead.host.safe_paths import require_own_directory
+from keystead.host.terminal import print_message
+
+
+def read_url(data: Path) -> str:
+    """Return the URL of the KMS API; raises OperatorError."""
+    return endpoint.read_endpoint_file(data).url
+
+
+def read_root_credentials(
+    data: Path, configured_url: str | None, *, is_named: bool
+) -> tuple[endpoint.Endpoint, endpoint.RootCredentials]:
+    """Read the endpoint and the root user's access key from the directory of ``keystead up``; raises OperatorError.
+
+    ``is_named`` says whether the user chose the directory.
+    """
+    if not endpoint.is_development_data_directory(data):
+        raise errors.NotFoundError(
+            f"there are no AWS credentials, and 'keystead up' has not run in {data}",
+            "choose a configured --profile, specify the data directory with --data, or run 'make up'",
+        )
+    # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
+    require_own_directory(data)
+    if not is_named:
+        endpoint.require_started_by_this_user(data)
+    local, root = endpoint.read_endpoint_file(data), endpoint.read_credentials(data)
+    if configured_url not in {None, local.url}:
+        raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {configured_url}", SETUP_ADVICE)
+    if root is None:
+        raise errors.NotFoundError(
+            f"the data directory {data} does not store an access key for the root user",
+            endpoint.suggest_new_access_key(data),
+        )
+    print_message(f"no AWS credentials are configured; acting as the root user of {data}")
+    return local, root
