@@ -3,13 +3,28 @@
 import asyncio
 from contextlib import chdir
 from pathlib import Path
+from typing import Final
 
 from keystead import errors
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.host.data_directory import DataDirectory, locate_repository
-from keystead.identifiers import AccountId, AliasName, Region, is_alias_name, parse_arn
+from keystead.identifiers import (
+    PARTITION,
+    AccountId,
+    AliasName,
+    KeyId,
+    Region,
+    is_alias_name,
+    key_id_from_arn,
+    parse_arn,
+)
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
+
+_UNKNOWN_NAME_ADVICE: Final = (
+    "check the name with keystead key list; a deleted or shredded key has no name, so use its ID or ARN, "
+    "which keystead audit show --operation Keystead.ShredKey or --operation ScheduleKeyDeletion lists"
+)
 
 
 def resolve_key_name(data: Path, key: str) -> str:
@@ -33,8 +48,21 @@ def resolve_key_name(data: Path, key: str) -> str:
     except (errors.RepositoryError, errors.Refusal) as error:
         raise errors.NotFoundError(f"cannot look up the name {key}: {error}", advice) from None
     if key_id is None:
-        raise errors.NotFoundError(f"no key of account {account} in {region} has the name {key}", advice)
+        raise errors.NotFoundError(f"no key of account {account} in {region} has the name {key}", _UNKNOWN_NAME_ADVICE)
     return key_id
+
+
+def resolve_key_id(data: Path, key: str) -> KeyId:
+    """Return the ID of a key that is given by name, alias, ID or ARN; raises OperatorError."""
+    return key_id_from_arn(key) or KeyId(resolve_key_name(data, key))
+
+
+def resolve_key_arn(data: Path, key: str) -> str:
+    """Return the ARN of a key that is given by name, alias or ID; raises OperatorError. An ARN stays unchanged."""
+    installation = None if key.startswith("arn:") or not data.is_dir() else DataDirectory(data).read_installation()
+    if installation is None:
+        return key
+    return f"arn:{PARTITION}:kms:{installation.region}:{installation.account_id}:key/{resolve_key_name(data, key)}"
 
 
 async def _read_alias(account: AccountId, region: Region, alias: AliasName) -> str | None:

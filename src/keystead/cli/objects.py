@@ -18,7 +18,7 @@ def rewrap(
     *,
     prefix: Annotated[str, typer.Option(help="Only objects whose names begin with this prefix.")] = "",
     key_id: Annotated[
-        str, typer.Option(help="The KMS key to switch the objects to. Default: each object's current key.")
+        str, typer.Option(help="Name, ID or ARN of the new KMS key. Default: each object's current key.")
     ] = "",
     progress: Annotated[
         Path | None,

@@ -22,10 +22,15 @@ def explain(  # noqa: PLR0913, options of a command
     context: typer.Context,
     policy: Annotated[Path, typer.Argument(help="File with the key policy (JSON).")],
     *,
-    principal: Annotated[str, typer.Option(help="ARN of the caller. With --data, it must be registered there.")],
+    principal: Annotated[
+        str, typer.Option(help="ARN of the caller, or with --data its name. It must be registered there.")
+    ],
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
     key: Annotated[
-        str, typer.Option(help="ARN of the key.", show_default="a key in account 000000000000")
+        str,
+        typer.Option(
+            help="ARN of the key, or with --data its name or ID.", show_default="a key in account 000000000000"
+        ),
     ] = PLACEHOLDER_KEY_ARN,
     role: Annotated[str | None, typer.Option(help="ARN of the role, if the caller is a role session.")] = None,
     data: Annotated[

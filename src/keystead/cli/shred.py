@@ -13,7 +13,7 @@ app = typer.Typer(name="shred", help="Create and verify receipts for shredded ke
 
 @app.command("receipt")
 def write_receipt(
-    key_id: Annotated[str, typer.Argument(help="ID of the shredded key.")],
+    key_id: Annotated[str, typer.Argument(help="ID or ARN of the shredded key. Shredding has removed its names.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     key: Annotated[

@@ -160,7 +160,8 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         "old backups can restore it until the operators drop the domain key, and those with root secrets even "
         "afterwards; see docs/how-to/shred-a-key.md"
     )
-    return _print_result(key_id, "shredded", f"{key} is shredded", detail, as_json=as_json)
+    receipt = f"it has no name any more, so keep this for the receipt: keystead shred receipt {key_id}"
+    return _print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
 
 
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:

@@ -53,8 +53,9 @@ class KeyDetails(KeyReport, frozen=True):
 
 def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) -> int:
     """Print the keys of the caller's account, filtered by the search terms in ``words``. All terms must match."""
+    text = " ".join(word.removeprefix(ALIAS_PREFIX) for word in words)
     with connect(options) as client:
-        found = client.list_all("Keystead.SearchKeys", "Keys", Text=" ".join(words) or None, Limit=_SEARCH_PAGE_SIZE)
+        found = client.list_all("Keystead.SearchKeys", "Keys", Text=text or None, Limit=_SEARCH_PAGE_SIZE)
     reports = [_build_listed_key(key) for key in found]
     reports.sort(key=lambda report: (not report.names, report.names))
     if as_json:

@@ -168,7 +168,8 @@ def report_startup_error(descriptor: int, error: errors.OperatorError) -> None:
 
 def read_startup_error(descriptor: int) -> errors.OperatorError | None:
     """Return why a service could not start; None if it reported no reason. Never blocks."""
-    os.set_blocking(descriptor, False)
+    if sys.platform != "win32":  # for the type check of the client, which shares this module
+        os.set_blocking(descriptor, False)
     try:
         content = msgspec.json.decode(os.read(descriptor, _MAX_PIPE_MESSAGE_BYTES), type=_StartupErrorMessage)
     except (BlockingIOError, msgspec.DecodeError):

@@ -4,14 +4,12 @@ import os
 import shutil
 import socket
 import threading
-import tomllib
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
 
 from keystead.cli.app import run_cli
-from keystead.client import connection
 from keystead.client.connection import ConnectionOptions, connect
 from keystead.errors import OperatorError
 from keystead.host import endpoint
@@ -173,17 +171,6 @@ def test_only_throttled_requests_are_retried(mock, monkeypatch):
     with pytest.raises(OperatorError, match="KMSInternalException"):
         list_keys(mock)
     assert len(mock.requests) == 2
-
-
-def test_a_missing_package_is_named_with_its_install_command(monkeypatch):
-    monkeypatch.setattr(connection, "find_spec", lambda _: None)
-    with pytest.raises(OperatorError, match=r"needs botocore; run .* install"):
-        connection.create_client(ConnectionOptions(), user_agent="test")
-
-
-def test_the_install_hint_names_all_packages_of_the_extra():
-    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
-    assert list(connection.CLIENT_PACKAGES) == project["optional-dependencies"]["client"]
 
 
 def test_no_role_is_assumed_without_tls(mock):

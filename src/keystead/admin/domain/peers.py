@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from keystead.admin.domain.files import read_document
+from keystead.admin.key_names import resolve_key_id
 from keystead.core.domain import change_request, offer, state
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
@@ -14,7 +15,7 @@ from keystead.errors import FormatError, NoDomain, NotAMember, NotFoundError, Pe
 from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address, read_module_list
-from keystead.identifiers import KeyId, key_arn, key_id_from_arn
+from keystead.identifiers import KeyId, key_arn
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
@@ -85,12 +86,12 @@ class LocalServicesClient:
         return self._call(address, request, messages.ShreddingReceiptResponse)
 
     def find_damage_in_key_record(self, key: str) -> change_request.DamagedKey:
-        """Return the parts of a key's record that a module cannot decrypt. The key is given by ID or ARN.
+        """Return the parts of a key's record that a module cannot decrypt. The key is given by name, ID or ARN.
 
         Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
         PeerUnavailable if no module responds.
         """
-        key_id = key_id_from_arn(key) or KeyId(key)
+        key_id = resolve_key_id(self._data, key)
         arn, record = asyncio.run(_read_key_record(locate_repository(self._data), key_id))
         for name in read_module_list(self._data):
             try:

@@ -8,6 +8,8 @@ import msgspec
 from keystead import errors
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
+from keystead.admin.key_names import resolve_key_id
+from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
@@ -16,7 +18,7 @@ from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.identifiers import KeyId
+from keystead.identifiers import KeyId, is_key_id
 from keystead.output.formatting import create_console, format_time, style_text
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.engine import open_database_context
@@ -42,13 +44,19 @@ class ReceiptReport(msgspec.Struct, frozen=True):
     given_up: str
 
 
-def create_receipt(data: Path, key_id: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
+def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
     """Write a receipt, signed by every active security module, that confirms the destruction of a shredded key."""
-    target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
+    key_id = resolve_key_id(data, shredded_key)
+    if expand_key_name(shredded_key).startswith(ALIAS_PREFIX) and is_key_id(key_id):
+        raise errors.ForbiddenError(
+            f"{shredded_key} is the name of key {key_id}, which is not shredded, because shredding removes all names",
+            "use the ID or ARN of a shredded key, from keystead audit show --operation Keystead.ShredKey",
+        )
+    target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
     operator = signing.load_human_operator_key(data, key)
     documents.enter_data_directory(data.resolve())
-    record = asyncio.run(_read_key_record(KeyId(key_id)))
+    record = asyncio.run(_read_key_record(key_id))
     signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
     request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
     body, signatures = _combine_responses(_collect_signatures(domain.state, request, LocalServicesClient(Path())))

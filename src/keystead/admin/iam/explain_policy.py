@@ -13,6 +13,7 @@ from keystead.admin.iam.principals import (
     read_policy,
     read_text,
 )
+from keystead.admin.key_names import resolve_key_arn
 from keystead.core.identities import session as sessions
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.identities.principals import AccessKey, find_identity, index_account_policies
@@ -155,9 +156,10 @@ def _load_registered_caller(data: Path, name: str) -> Caller:
 
 
 def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:
-    arn = parse_arn(options.key)
+    key = options.key if options.data is None else resolve_key_arn(options.data, options.key)
+    arn = parse_arn(key)
     if arn is None:
-        raise UsageError(f"{options.key} is not the ARN of a key", "run 'aws kms describe-key' to look up the ARN")
+        raise UsageError(f"{options.key} is not the ARN of a key", "to look up a name or an ID, add --data")
     context = parse_pairs(options.encryption_context)
     values: dict[str, condition_keys.ConditionValue] = {**caller.context}
     values |= condition_keys.group_by_condition_key("", parse_pairs(options.conditions).items())
@@ -168,7 +170,7 @@ def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> reques
     return request.EvaluationRequest(
         principal=caller.principal,
         action=options.action,
-        resource=options.key,
+        resource=key,
         resource_account=arn.account,
         context=values,
         encryption_context=context,

@@ -15,6 +15,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
+from keystead.client.key_names import expand_key_name
 from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
@@ -211,7 +212,7 @@ def _rewrap_version(client: StorageClient, bucket: str, key_id: str, key: str, v
     path = f"/{bucket}/{quote(key, f'/{_UNRESERVED_URL_CHARACTERS}')}"
     # A deleted version needs no rewrap. Try twice, so that one spurious 404 cannot leave a version under the old key.
     for _ in range(2):
-        status, body = client.request("POST", path, query, {KMS_KEY_HEADER: key_id} if key_id else {})
+        status, body = client.request("POST", path, query, {KMS_KEY_HEADER: expand_key_name(key_id)} if key_id else {})
         problem = "" if status < HTTPStatus.MULTIPLE_CHOICES else _describe_error(body)
         if not problem.startswith(("NoSuchKey:", "NoSuchVersion:")):
             return problem

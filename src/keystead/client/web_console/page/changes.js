@@ -1,7 +1,7 @@
 // The changes that the console can make to a key: each one's operation, explanation, form fields and parameters.
 
 import { code, field, h, input, setContent } from "./elements.js";
-import { ALIAS_HINT, ALIAS_INPUT_ATTRIBUTES } from "./new-key.js";
+import { ALIAS_HINT, ALIAS_INPUT_ATTRIBUTES, formatAlias } from "./new-key.js";
 import { ServiceError } from "./service.js";
 
 const CONFIRMATION_SUFFIX_LENGTH = 6; // key IDs start with a timestamp, so only their end tells keys apart
@@ -127,7 +127,7 @@ export const ADD_ALIAS = {
         "Applications can refer to the key by its alias. Policies with conditions on aliases may grant more access to the key.",
     ],
     fields: () => field("Alias", input("alias", { ...ALIAS_INPUT_ATTRIBUTES, required: true }), ALIAS_HINT),
-    parameters: ({ alias }, key) => ({ KeyId: undefined, TargetKeyId: key.KeyId, AliasName: `alias/${alias}` }),
+    parameters: ({ alias }, key) => ({ KeyId: undefined, TargetKeyId: key.KeyId, AliasName: formatAlias(alias) }),
     successMessage: "The alias is added.",
 };
 

@@ -19,7 +19,7 @@ import {
     setContent,
 } from "./elements.js";
 import { renderEventList } from "./event-list.js";
-import { formatCount, formatNumber, formatTime, isAlias } from "./format.js";
+import { expandKeyName, formatCount, formatNumber, formatTime, getCallerName, isAlias } from "./format.js";
 import { keyLink } from "./key-names.js";
 import { call } from "./service.js";
 
@@ -66,7 +66,7 @@ export function renderEventsView({ query, signal }) {
     }
 
     const filters = [
-        field("Key", input("key", { value: filter.key, placeholder: "Key ID, ARN or alias/name" })),
+        field("Key", input("key", { value: filter.key, placeholder: "Name, ID or ARN" })),
         field("Caller", input("caller", { value: filter.caller, placeholder: "User, role or session" })),
         field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
         field("Time", select("hours", TIME_RANGES, hours)),
@@ -81,11 +81,28 @@ export function renderEventsView({ query, signal }) {
     ];
 }
 
-async function loadResults(filter, signal) {
+/** Return the ID or ARN for the key filter, and whether such a key exists. A deleted key's events are found by ID. */
+async function resolveKey(key, signal) {
+    const reference = expandKeyName(key);
+    try {
+        const { KeyMetadata } = await call("DescribeKey", { KeyId: reference }, signal);
+        return { keyId: KeyMetadata.Arn, isUnknown: false };
+    } catch (error) {
+        const isUnknown = ["NotFoundException", "ValidationException", "InvalidArnException"].includes(error.code);
+        if (!isAlias(reference)) return { keyId: key, isUnknown };
+        if (isUnknown) return { keyId: "", isUnknown };
+        throw error;
+    }
+}
+
+async function loadResults(typedFilter, signal) {
+    const filter = { ...typedFilter, caller: getCallerName(typedFilter.caller) || typedFilter.caller };
     const { key, caller, kind, hours } = filter;
+    const { keyId, isUnknown } = key ? await resolveKey(key, signal) : { keyId: "" };
+    if (isUnknown && !keyId)
+        return notice("warning", `No key has the name ${key}`, "For a deleted or shredded key, enter its ID.");
     const thisHour = new Date().setMinutes(0, 0, 0) / 1000;
     const range = { StartTime: thisHour - (hours - 1) * SECONDS_PER_HOUR, EndTime: thisHour };
-    const keyId = isAlias(key) ? (await call("DescribeKey", { KeyId: key }, signal)).KeyMetadata.Arn : key;
     const criteria = { ResourceName: keyId || undefined, Username: caller || undefined };
     const counts = await call(
         "Keystead.CountEvents",
@@ -117,6 +134,8 @@ async function loadResults(filter, signal) {
     return h(
         "div",
         { class: "stack" },
+        isUnknown && notice("warning", `There is no key ${key}`, "If it was deleted, its events are still listed."),
+        canCount && caller && !counts.Callers.length && renderUnknownCallerNotice(caller),
         canCount ? renderCounts(counts, filter, showEvents) : errorNotice(counts),
         list,
     );
@@ -215,6 +234,14 @@ function renderGapWarnings({ ModulesAway, CompleteSince }, start) {
                 `Events are complete only since ${formatTime(CompleteSince)}.`,
             ),
     ];
+}
+
+function renderUnknownCallerNotice(caller) {
+    return notice(
+        "warning",
+        `No user, role or session named ${caller} made such a request`,
+        "Check the spelling, or clear the field to see the top callers.",
+    );
 }
 
 function renderNoReaderNotice() {

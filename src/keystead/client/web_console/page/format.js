@@ -7,6 +7,7 @@ const SECONDS_PER_UNIT = [
     ["hour", 3_600],
     ["minute", 60],
 ];
+const KEY_ID_PATTERN = /^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|mrk-[0-9a-f]{32})$/;
 const NUMBER_FORMAT = new Intl.NumberFormat("en");
 const RELATIVE_TIME_FORMAT = new Intl.RelativeTimeFormat("en");
 
@@ -63,6 +64,16 @@ export function formatKeySpec(spec) {
 
 export function isAlias(name) {
     return /(^|:)alias\//.test(name);
+}
+
+/** Turn a key's name, such as "payroll", into its alias. Key IDs, aliases and ARNs stay unchanged. */
+export function expandKeyName(key) {
+    return KEY_ID_PATTERN.test(key) || /^(arn:|alias\/)/.test(key) ? key : `alias/${key}`;
+}
+
+/** Return the name by which events are indexed, given an ARN, "user/NAME" or "ROLE/SESSION (SUBJECT)". */
+export function getCallerName(caller) {
+    return getResourceId(caller.replace(/ \(.*\)$/, ""));
 }
 
 /** Return the part after the last slash or colon of an ARN. */

@@ -51,7 +51,7 @@ export function renderKeysView({ query, signal, caller }) {
         type: "search",
         maxlength: 256,
         value: query.get("text") ?? "",
-        placeholder: "Alias, description, key ID or tag=value",
+        placeholder: "Name, description, key ID or tag=value",
     });
     const state = select(
         "state",
@@ -71,7 +71,7 @@ export function renderKeysView({ query, signal, caller }) {
         try {
             await sleep(delay, searchSignal);
             history.replaceState(null, "", buildViewUrl(["keys"], { text: text.value, state: state.value }));
-            const criteria = { text: text.value.trim(), state: state.value };
+            const criteria = { text: text.value.trim().replace(/(^|\s)alias\//g, "$1"), state: state.value };
             showResult(await fetchNextPage(criteria, previous, showKeys, searchSignal));
         } catch (error) {
             if (searchSignal.aborted) return;

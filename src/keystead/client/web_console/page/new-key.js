@@ -29,6 +29,11 @@ const EXTENSION_ACTIONS = ["keystead:ShredKey", "keystead:SuspendKey", "keystead
 export const ALIAS_INPUT_ATTRIBUTES = { pattern: "[a-zA-Z0-9\\/_\\-]+", maxlength: 250 };
 export const ALIAS_HINT = "Letters, digits, slashes, dashes and underscores.";
 
+/** Return the alias for a name, which the user may have typed with its prefix. */
+export function formatAlias(name) {
+    return `alias/${name.replace(/^alias\//, "")}`;
+}
+
 export function showCreateKeyDialog(caller) {
     const [usage, spec] = [select("usage", KEY_USAGE_LABELS), select("spec", [])];
     const updateSpecOptions = () =>
@@ -43,7 +48,7 @@ export function showCreateKeyDialog(caller) {
     async function submit(values) {
         createdKeyId ??= (await call("CreateKey", buildCreateKeyRequest(values, caller.Account))).KeyMetadata.KeyId;
         if (values.alias) {
-            await call("CreateAlias", { AliasName: `alias/${values.alias}`, TargetKeyId: createdKeyId }).catch(
+            await call("CreateAlias", { AliasName: formatAlias(values.alias), TargetKeyId: createdKeyId }).catch(
                 (error) => {
                     const advice = `The key ${createdKeyId} was created, but its alias was not. Choose another alias, or none.`;
                     throw new ServiceError(error.code, `${advice} ${error.message}`);
