@@ -18,7 +18,6 @@ from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
 from keystead.host.system import HostDisk
-from keystead.host.terminal import format_export_commands as format_export_commands  # noqa: PLC0414
 
 T = TypeVar("T", bound=msgspec.Struct)
 

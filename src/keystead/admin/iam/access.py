@@ -10,9 +10,10 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.iam.key_lookup import KeyLookup
-from keystead.admin.iam.principals import lock_identity_store, read_file, read_identity_store
+from keystead.admin.iam.principals import lock_identity_store, read_identity_store
 from keystead.client.output_file import create_output_file
 from keystead.client.profile_file import Profile, format_profile_file
+from keystead.client.streams import read_file
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, JOBS_BY_KEY_USAGE
 from keystead.core.identities.principals import AccessKey, Identities, Identity

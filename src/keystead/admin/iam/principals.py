@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
+from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.managed_policies import resolve_all_managed_policies
@@ -47,16 +48,6 @@ from keystead.services.authentication.credentials import CredentialStore
 _HIGHEST_CHARACTER_IN_POLICIES: Final = "\xff"
 """The highest code point that a policy may contain."""
 _COMPACT_JSON_INDENT: Final = -1
-
-
-def read_file(path: Path) -> bytes:
-    """Return the content of a file; raises NotFoundError."""
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise errors.NotFoundError(
-            f"cannot read {path}: {error.strerror}", "check the path and its permissions"
-        ) from None
 
 
 def read_text(path: Path) -> str:

@@ -158,7 +158,7 @@ def show_environment(data: Path, *, as_json: bool) -> int:
     if as_json:
         terminal.print_json(variables)
     else:
-        terminal.print_lines(*endpoint.format_export_commands(variables))
+        terminal.print_lines(*terminal.format_export_commands(variables))
     if "AWS_ACCESS_KEY_ID" not in variables:
         terminal.print_message(f"the root user's access key is not kept here: {endpoint.suggest_new_access_key(data)}")
     return terminal.ExitStatus.DONE
