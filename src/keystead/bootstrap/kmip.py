@@ -59,7 +59,7 @@ def serve(config: Path) -> int:
     executor = region.build_request_executor(AdmissionController(clock, rates), randomness)
     limit = ObjectLimit(
         configuration.max_objects_per_client or max(1, configuration.most_keys // 2),
-        lambda client: kmip_index.count_objects(region.database, client),
+        lambda client: kmip_index.count_objects(region.request_queries, client),
         clock,
     )
     store = KmipObjectStore(authentication, executor, region.region, rates, clock, limit)

@@ -50,7 +50,7 @@ class PostgresqlStandbys(Queries):
         """The primary that the database's connection pool is connected to."""
         self._is_emergency_switch_on = is_emergency_switch_on(url, clock)
         self.reader = SqlKeyReader(self)
-        self.emergency_reader = SqlKeyReader(_EmergencyQueries(self, primary))
+        self.emergency_queries: Queries = _EmergencyQueries(self, primary)
         """Reads from a standby only in emergency mode, and otherwise from the primary."""
 
     def are_in_use(self) -> bool:

@@ -20,6 +20,7 @@ from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import KeyRecordLoader
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
 from keystead.persistence import domain_directory, key_reader, key_writer, measured
+from keystead.persistence.database import Queries
 from keystead.persistence.engine import (
     allow_standbys_in_emergency_mode,
     format_display_name,
@@ -60,7 +61,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
     modules: KeyStoreRelay
     database: measured.MeasuredDatabase
     reader: key_reader.SqlKeyReader
-    request_reader: key_reader.SqlKeyReader
+    request_queries: Queries
     """Reads for clients' requests: from the primary, or in emergency mode from a standby."""
     writer: key_writer.SqlKeyWriter
     cache: RecordsCache
@@ -92,7 +93,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
         ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
         database writer.
         """
-        records = KeyRecordLoader(self.request_reader, self.cache)
+        records = KeyRecordLoader(key_reader.SqlKeyReader(self.request_queries), self.cache)
         return RequestExecutor(
             records,
             self.cache,
@@ -136,8 +137,8 @@ def build_components_for_region(
         configuration.standby_seconds - CACHE_TTL_SECONDS
     )  # the last record read stays cached for that much longer
     standbys = open_standbys(configuration.repository, raw_database, database, clock, max_standby_seconds)
-    reader = key_reader.SqlKeyReader(database)
-    request_reader = reader if standbys is None else standbys.emergency_reader
+    request_queries = database if standbys is None else standbys.emergency_queries
+    request_reader = key_reader.SqlKeyReader(request_queries)
     key_stores = key_store_client.KeyStoreClient(network, configuration.key_stores, configuration.remote_key_stores)
     has_key_stores = bool(configuration.key_stores or configuration.remote_key_stores)
     return ServedRegion(
@@ -146,8 +147,8 @@ def build_components_for_region(
         pool=pool,
         modules=KeyStoreRelay(pool, key_stores),
         database=database,
-        reader=reader,
-        request_reader=request_reader,
+        reader=key_reader.SqlKeyReader(database),
+        request_queries=request_queries,
         writer=key_writer.SqlKeyWriter(database, max_keys),
         cache=RecordsCache(request_reader, clock, sharing.stamps or CacheVersionTable(randomness), standbys),
         key_stores=key_stores if has_key_stores else None,
