@@ -14,12 +14,14 @@ from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_C
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId, key_arn
 from keystead.primitives.digest import sha256
+from keystead.services.security_module.monitoring import build_report
 from keystead.services.security_module.requests import records as newest
 from keystead.services.security_module.requests.records import (
     OUTDATED_RECORD_GRACE_PERIOD_MS,
     UNCOMMITTED_CHANGE_WINDOW_MS,
     RollbackGuard,
 )
+from tests.alerts import list_triggering_metrics
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
 from tests.unit.core.keys.test_metadata import METADATA
 
@@ -54,6 +56,13 @@ class Owner:
         assert isinstance(answer, messages.TamperAlarmResponse)
         return answer.tampered_record_count
 
+    def count_rollback_alerts(self) -> float:
+        """Return the value of the module's metric that raises the alert about a rolled-back key."""
+        triggers = list_triggering_metrics("KeysteadKeyRolledBack")
+        samples = build_report(self.domain.hosts[0].module).samples
+        (value,) = (sample.value for sample in samples if sample.metric in triggers)
+        return value
+
 
 def test_a_recently_replaced_record_is_requested_again() -> None:
     """It may come from a front end's cache. There is no alarm and no audit record."""
@@ -62,7 +71,7 @@ def test_a_recently_replaced_record_is_requested_again() -> None:
     size = sum(map(len, owner.domain.hosts[0].log.files.values()))
     assert owner.try_encrypt(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
     assert sum(map(len, owner.domain.hosts[0].log.files.values())) == size
-    assert owner.count_altered_records() == 0
+    assert owner.count_altered_records() == owner.count_rollback_alerts() == 0
 
 
 def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
@@ -73,7 +82,7 @@ def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
         assert owner.try_encrypt(owner.record) == "DisabledException"
         owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2 + 1
     assert owner.try_encrypt(owner.enabled) == INTERNAL_ERROR_CODE
-    assert owner.count_altered_records() == 1
+    assert owner.count_altered_records() == owner.count_rollback_alerts() == 1
 
 
 def test_a_change_that_was_never_committed_does_not_block_the_stored_record() -> None:
