@@ -119,11 +119,22 @@ def _start_fork(client: socket.socket, main: Callable[[], int]) -> Fork:
         os.environb.clear()
         os.environb.update(environment)
         time.tzset()
+        _adjust_time()
         sys.argv = arguments
         _run(main)
     for descriptor in received:
         os.close(descriptor)
     return Fork(pid, os.pidfd_open(pid), client)
+
+
+def _adjust_time() -> None:
+    """Shift Keystead's clock, for which libfaketime would need a real start, and let it upload changes sooner."""
+    if offset := int(os.environ.get("KEYSTEAD_TEST_CLOCK_OFFSET_SECONDS", "0")):
+        read_real_time = time.time_ns
+        time.time_ns = lambda: read_real_time() + offset * 1_000_000_000
+    if interval := os.environ.get("KEYSTEAD_TEST_SHIP_INTERVAL_SECONDS"):
+        backup = import_module("keystead.services.coordinator.continuous_backup.service")
+        backup.SHIP_INTERVAL_SECONDS = float(interval)
 
 
 def _adopt_descriptors(received: dict[int, int]) -> None:

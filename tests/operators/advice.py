@@ -3,44 +3,70 @@
 import re
 import time
 from itertools import count
+from math import inf
 from pathlib import Path
 
+from keystead.key_requests.records_cache import CACHE_TTL_SECONDS
 from tests.acceptance.probes import wait_until
-from tests.operators.host import Host
+from tests.operators.host import Clock, Host
 
 READABLE, REVOKED = "served", "DisabledException"
 _COMMAND_PATTERN = re.compile(
     r"keystead (?:backup|restore|repository|domain request|rotation)\b.*?(?=[;,(]|\. |$)", re.MULTILINE
 )
 _MAX_ADVISED_COMMANDS = 12
-_RECORD_CACHE_SECONDS = 1.5
-"""For this long, a front end may hide what a command did to the database."""
+_SHIPPING_SECONDS = 6.0
+"""After this long without an upload, ``status`` may have advice about the reason."""
 
 
 def find_commands(text: str) -> list[str]:
     return [command.strip() for command in _COMMAND_PATTERN.findall(text)]
 
 
+def _list_advice(status: dict) -> list[str]:
+    problems = [f"{problem['what']}; {problem['next_step']}" for problem in status["problems"]]
+    return problems + status["warnings"]
+
+
+def _is_restore_promised(status: dict) -> bool:
+    if automatic := status.get("automatic_backup"):
+        return automatic["restorable"] and not automatic["also_needs"]
+    full, continuous = status["backup"], status["continuous_backup"]
+    is_continued = continuous and not continuous["needs_full_backup"] and not continuous["failing"]
+    return bool(is_continued and full and full["restorable"] and not full.get("also_needs"))
+
+
 class Operator:
     """Fills in only the placeholders of a command, and confirms its questions."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, target: Path) -> None:
         self.folder = folder
-        self.host = Host(folder / "data")
-        self.target = folder / "target"
+        self.target = target
+        self.clock = Clock()
+        self.host = Host(folder / "data", self.clock)
         self.expected: dict[bytes, str] = {}
         """What Decrypt must do with each ciphertext."""
+        self.checks_restores = True
         self.last_backup = ""
-        self.may_have_rolled_back_keys = False
+        self.recovery_key = "recovery.key"
+        self._change_times: dict[bytes, float] = {}
         self._numbers = count()
 
-    def choose_directory(self) -> Path:
-        return self.folder / f"host-{next(self._numbers)}"
+    def expect(self, blob: bytes, outcome: str) -> None:
+        self.expected[blob] = outcome
+        self._change_times[blob] = self.host.changed_at = time.monotonic()
+
+    def choose_name(self, stem: str) -> str:
+        return f"{stem}-{next(self._numbers)}"
+
+    def create_host(self) -> Host:
+        return Host(self.folder / self.choose_name("host"), self.clock)
 
     def follow(self, command: str) -> None:
         """Run a command and the next steps that it prints, and check that it did no harm."""
-        command = command.replace("TARGET", str(self.target)).replace("BACKUP", self.last_backup)
+        command = self._fill_in_placeholders(command)
         before = self.host.try_to_decrypt(self.expected)
+        cache_expiry = time.monotonic() + CACHE_TTL_SECONDS
         if command.startswith("keystead restore"):
             output = self._move_to_restored_host(command)
         else:
@@ -52,12 +78,16 @@ class Operator:
             self.host.stop()
             self.host.start()
         elif command.startswith("keystead repository"):
-            cache_expiry = time.monotonic() + _RECORD_CACHE_SECONDS
+            # Until then, a front end may hide what the command did to the database.
             wait_until(lambda: time.monotonic() > cache_expiry)
         self._check_for_harm(command, output, before)
         for line in re.findall(r"next: .*", output):
             for following in find_commands(line)[:1]:
                 self.follow(following)
+
+    def _fill_in_placeholders(self, command: str) -> str:
+        command = command.replace("TARGET", str(self.target)).replace("BACKUP", self.last_backup)
+        return command.replace("recovery.key", self.recovery_key)
 
     def _check_for_harm(self, command: str, output: str, before: dict[bytes, str]) -> None:
         for blob, outcome in self.host.try_to_decrypt(self.expected).items():
@@ -65,64 +95,80 @@ class Operator:
                 assert outcome in {READABLE, self.expected[blob]}, f"{command} made a ciphertext unreadable: {outcome}"
             elif outcome == READABLE and self.expected[blob] == REVOKED:
                 assert "repeat the lost changes" in output, f"{command} silently undid a revocation"
-                self.expected[blob] = READABLE
+                self.expect(blob, READABLE)
 
     def _move_to_restored_host(self, command: str) -> str:
         self.host.stop()
         result = self.host.run(command)
-        self.host = Host(self.folder / command.rpartition("--data ")[2])
-        self.host.start_restored()
+        self.host = Host(self.folder / command.rpartition("--data ")[2], self.clock)
+        self.host.start()
+        self.host.wait_for_modules()
         return result.stdout + result.stderr
 
-    def follow_status(self) -> dict:
-        """Follow the advice of ``status`` until it has none, and the target has all changes. Return that status."""
+    def follow_status(self) -> None:
+        """Follow the advice of ``status`` until it has none."""
         for _ in range(_MAX_ADVISED_COMMANDS):
-            status, commands = self._wait_for_advice()
-            if not commands:
+            if not self.follow_first_advice():
                 assert self.host.try_to_decrypt(self.expected) == self.expected, "status is healthy, but keys are wrong"
-                return status
-            self.follow(commands[0])
+                return
         message = "following the advice does not end in a healthy status"
         raise AssertionError(message)
 
-    def _wait_for_advice(self) -> tuple[dict, list[str]]:
-        since = time.monotonic()
+    def follow_first_advice(self) -> bool:
+        """Try the restore that ``status`` promises, if any, and run its first command. Return whether there was one."""
+        status, stated_time = self._wait_for_advice()
+        if self.checks_restores and _is_restore_promised(status):
+            self._check_restore(status, stated_time)
+        commands = find_commands("\n".join(_list_advice(status)))
+        if commands:
+            self.follow(commands[0])
+        return bool(commands)
+
+    def _wait_for_advice(self) -> tuple[dict, float]:
+        """Wait until ``status`` names a command, or is healthy and promises a restore with all changes so far.
+
+        Returns it with the monotonic time up to which it says that the target is complete.
+        """
+        since = self.host.changed_at
         seen = []
+
+        def is_shipped():
+            waited = time.monotonic() - since
+            return waited > _SHIPPING_SECONDS or 0 < self.host.measure_backup_lag() < waited
 
         def read_advice():
             asked = time.monotonic()
             status = self.host.read_status()
-            advice = [f"{problem['what']}; {problem['next_step']}" for problem in status["problems"]]
-            advice += status["warnings"]
+            advice = _list_advice(status)
             if seen[-1:] != [advice]:
                 seen.append(advice)
                 print("status:", *advice, sep="\n  ")  # noqa: T201
-            is_alarmed = any("rolled back or deleted" in text for text in advice)
-            assert self.may_have_rolled_back_keys or not is_alarmed, "false alarm about a rolled-back key"
-            commands = find_commands("\n".join(advice))
-            continuous = status["continuous_backup"]
-            is_shipped = continuous is not None and asked - continuous["lag_seconds"] > since
-            if commands or (status["healthy"] and not status["problems"] and is_shipped):
-                return status, commands
+            self.host.check_for_false_alarm()
+            # A lag of 0 means that the clock was set back since the last upload.
+            lag = (status["continuous_backup"] or {}).get("lag_seconds") or inf
+            is_healthy = status["healthy"] and not status["problems"] and _is_restore_promised(status)
+            if find_commands("\n".join(advice)) or (is_healthy and asked - lag > since):
+                return status, asked - lag
+            wait_until(is_shipped)
             return None
 
         return wait_until(read_advice)
 
-    def check_promised_restore(self, status: dict) -> None:
-        """If ``status`` says that a restore is possible, do one on an empty host."""
-        automatic = status.get("automatic_backup")
-        report = automatic or status["backup"]
-        if not report or not report["restorable"] or report.get("also_needs"):
-            return
-        source = f"{self.last_backup} --changes-from {self.target}"
-        if automatic:
-            source = f"--from {self.target} --recovery-key recovery.key"
-        empty = Host(self.choose_directory())
+    def format_restore_command(self, status: dict, data: Path) -> str:
+        source = "BACKUP --changes-from TARGET"
+        if status.get("automatic_backup"):
+            source = "--from TARGET --recovery-key recovery.key"
+        return f"keystead restore {source} --data {data}"
+
+    def _check_restore(self, status: dict, stated_time: float) -> None:
+        """Restore on an empty host, which must have every change up to the stated time."""
+        promised = {blob: self.expected[blob] for blob, changed in self._change_times.items() if changed < stated_time}
+        empty = self.create_host()
         try:
-            empty.run(f"keystead restore {source} --data {empty.data}")
-            empty.start_restored()
-            assert empty.try_to_decrypt(self.expected) == self.expected
-            assert "rolled back" not in str(empty.read_status()["problems"])
+            empty.run(self._fill_in_placeholders(self.format_restore_command(status, empty.data)))
+            empty.start()
+            assert empty.wait_for_modules()["healthy"]
+            assert empty.try_to_decrypt(promised) == promised
         except AssertionError as error:
             error.add_note("status promised this restore")
             raise

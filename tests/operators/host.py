@@ -1,62 +1,125 @@
 """One host under ``keystead up``, with the accidents that can happen to it."""
 
+import asyncio
 import json
 import os
 import shlex
 import shutil
 import sqlite3
 import subprocess
-from contextlib import closing
+import time
+from contextlib import chdir, closing, contextmanager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import asyncpg
+
+from keystead.admin.backup.continuous_status import summarize_continuous_backup
 from keystead.host.data_directory import locate_repository
-from tests.acceptance.probes import get_outcome, wait_until
+from keystead.host.service_names import format_monitoring_address
+from keystead.transport.monitoring import read_reports_from_processes
+from keystead.transport.unix import UnixNetwork
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, TIMEOUT_SECONDS, get_outcome, wait_until
 from tests.acceptance.service import ON_POSTGRESQL, Service, get_postgresql_server, modify_repository
 from tests.forking.programs import get_keystead_command
 
 _SOURCE = os.environ.get("KEYSTEAD_TEST_SOURCE")
 """The ``src`` directory of another revision to test."""
-_ENVIRONMENT = {"PYTHONPATH": _SOURCE} if _SOURCE else {}
+_COORDINATOR_ADDRESS = format_monitoring_address("coordinator")
+_READING_COMMANDS = ("keystead status", "keystead backup drill")
+_END_OTHER_SESSIONS_SQL = """
+SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+WHERE datname = current_database() AND pid != pg_backend_pid()
+"""
 _PRUNE_JOURNAL_SQL = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
+
+
+class Clock:
+    """The time of all hosts and clients. A process sees a step only if it starts afterwards."""
+
+    def __init__(self) -> None:
+        self.offset_seconds = 0
+        self.ship_interval_seconds = 0.5
+        """With the real interval, a history spends most of its time waiting for uploads."""
+
+    def read_time(self, *, remove_tzinfo: bool) -> datetime:
+        """Stand in for the function with which botocore dates its signatures."""
+        assert not remove_tzinfo
+        return datetime.now(UTC) + timedelta(seconds=self.offset_seconds)  # noqa: TID251
 
 
 class Host:
     """A data directory. Commands run in its parent, and are printed so that a failure shows the history."""
 
-    def __init__(self, data: Path) -> None:
+    def __init__(self, data: Path, clock: Clock) -> None:
         self.data = data
         self.service = None
+        self.may_have_rolled_back_keys = False
+        self.changed_at = 0.0
+        """The monotonic time of the last event of which the continuous backup must take notice."""
+        self._clock = clock
         self._snapshot = data.with_name(f"{data.name}-snapshot")
         self._database_snapshot = ""
+        self._log_size_at_start = 0
 
-    def start(self, clock_offset_seconds: int = 0) -> None:
-        environment = dict(_ENVIRONMENT)
-        if clock_offset_seconds:
-            environment["LD_PRELOAD"] = str(next(Path("/usr/lib").glob("*/faketime/libfaketime.so.1")))
-            environment |= {"FAKETIME": f"{clock_offset_seconds:+}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-        self.service = Service(self.data, environment=environment)
-        self.kms = self.service.create_client()
-        self._impatient_kms = self.service.create_client(retries={"total_max_attempts": 1})
+    def start(self) -> None:
+        self.changed_at = time.monotonic()
+        self._log_size_at_start = len(self._read_whole_log())
+        self.service = Service(self.data, environment=self._build_environment())
+        self.kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
+        print(f"started {self.data.name}")  # noqa: T201
 
-    def start_restored(self) -> None:
-        """Start, and wait for the modules: until it has installed a replayed rotation, a module rejects requests."""
-        self.start()
-        self.wait_for_modules()
+    def _build_environment(self) -> dict[str, str]:
+        environment = {
+            "KEYSTEAD_TEST_CLOCK_OFFSET_SECONDS": str(self._clock.offset_seconds),
+            "KEYSTEAD_TEST_SHIP_INTERVAL_SECONDS": str(self._clock.ship_interval_seconds),
+        }
+        return environment | ({"PYTHONPATH": _SOURCE} if _SOURCE else {})
 
-    def wait_for_modules(self) -> None:
-        wait_until(lambda: {module["state"] for module in self.read_status()["modules"]} == {"live"})
+    def wait_for_modules(self) -> dict:
+        """Return the status once all modules have the newest domain. Until then, some reject requests."""
+
+        def read_if_live():
+            status = self.read_status()
+            return {module["state"] for module in status["modules"]} == {"live"} and status
+
+        return wait_until(read_if_live)
 
     def stop(self) -> None:
-        service, self.service = self.service, None
-        if service is not None:
+        if self.service is not None:
             try:
-                service.stop()
+                self.service.stop()
             finally:
-                service.kill_all()
+                self.kill()
+
+    def kill(self) -> None:
+        service, self.service = self.service, None
+        service.kill_all()
+        self.check_for_false_alarm()
+
+    def read_log(self) -> str:
+        """Return what the coordinator has logged since the start of the host."""
+        return self._read_whole_log()[self._log_size_at_start :]
+
+    def _read_whole_log(self) -> str:
+        file = self.data / "logs" / "coordinator.log"
+        return file.read_text() if file.exists() else ""
+
+    def check_for_false_alarm(self) -> None:
+        """The log also shows an alarm that ended before ``status`` could see it."""
+        assert self.may_have_rolled_back_keys or "keys_rolled_back" not in self.read_log(), "false rollback alarm"
+
+    def measure_backup_lag(self) -> float:
+        """Return the lag that ``status`` would show, at a fraction of its cost; 0 if it is unknown."""
+        with chdir(self.data):
+            reports = asyncio.run(read_reports_from_processes(UnixNetwork(), {"": _COORDINATOR_ADDRESS}))
+        report = summarize_continuous_backup(reports[""])
+        return 0 if report is None else report.lag_seconds
 
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a command line that begins with ``keystead``. Without ``--data``, the environment names this host."""
+        began = time.monotonic()
         result = subprocess.run(
             [*get_keystead_command(), *shlex.split(command)[1:]],
             stdin=subprocess.DEVNULL,
@@ -64,8 +127,11 @@ class Host:
             text=True,
             check=False,
             cwd=self.data.parent,
-            env={**os.environ, **_ENVIRONMENT, "KEYSTEAD_DATA": str(self.data), "COLUMNS": "1000"},
+            env={**os.environ, **self._build_environment(), "KEYSTEAD_DATA": str(self.data), "COLUMNS": "1000"},
         )
+        if not command.startswith(_READING_COMMANDS):
+            # A backup command changes nothing that it would leave to a later upload.
+            self.changed_at = began if command.startswith("keystead backup") else time.monotonic()
         if "--json" not in command:
             print(f"$ {command}\n{result.stdout}{result.stderr}")  # noqa: T201
         assert not check or result.returncode == 0, f"{command} failed: {result.stderr}"
@@ -75,7 +141,7 @@ class Host:
         return json.loads(self.run(f"keystead status --json --data {self.data}", check=False).stdout)
 
     def try_to_decrypt(self, ciphertexts) -> dict[bytes, str]:
-        return {blob: get_outcome(self._impatient_kms.decrypt, CiphertextBlob=blob) for blob in ciphertexts}
+        return {blob: get_outcome(self.kms.decrypt, CiphertextBlob=blob) for blob in ciphertexts}
 
     def take_snapshot(self) -> None:
         shutil.rmtree(self._snapshot, ignore_errors=True)
@@ -90,7 +156,7 @@ class Host:
             get_postgresql_server().query(f"CREATE DATABASE {name} TEMPLATE {self._database_snapshot}")
         if not only_database:
             shutil.rmtree(self.data)
-            Host(self._snapshot).copy_to(self.data)
+            Host(self._snapshot, self._clock).copy_to(self.data)
             return
         for file in self.data.glob("repository.sqlite*"):
             file.unlink()
@@ -104,11 +170,30 @@ class Host:
         subprocess.run(["/bin/cp", "-a", self.data, directory], check=True)
 
     def expire_journal(self) -> None:
-        """Leave the journal and its copy as a week without changes does."""
+        """Prune the journal and its copy as after a week. The coordinator would begin that only after a minute."""
         modify_repository(self.data, (_PRUNE_JOURNAL_SQL, ()))
         for copy in self.data.glob("coordinator/journal/*.sqlite"):
             with closing(sqlite3.connect(copy)) as connection, connection:
                 connection.execute(_PRUNE_JOURNAL_SQL)
+
+    @contextmanager
+    def lock_keys(self):
+        """Make every change of a key wait within the block."""
+        repository = locate_repository(self.data)
+        if not ON_POSTGRESQL:
+            with closing(sqlite3.connect(repository, timeout=TIMEOUT_SECONDS)) as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                yield
+            return
+        with asyncio.Runner() as runner:
+            connection = runner.run(asyncpg.connect(repository))
+            try:
+                runner.run(connection.execute("BEGIN; LOCK TABLE keys IN EXCLUSIVE MODE"))
+                yield
+                # Otherwise the server would still carry out the statements of clients that have died.
+                runner.run(connection.execute(_END_OTHER_SESSIONS_SQL))
+            finally:
+                runner.run(connection.close())
 
     def _get_database_name(self) -> str:
         return urlsplit(locate_repository(self.data)).path.removeprefix("/")

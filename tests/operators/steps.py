@@ -1,15 +1,23 @@
 """The things that happen in a history. After each of them, the operator follows the advice of ``status``."""
 
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from random import Random  # noqa: TID251 - seeded
 
+from botocore.exceptions import ReadTimeoutError
+
+from keystead.admin.backup.continuous_files import read_policy
 from keystead.host.service_names import read_module_list
-from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import ON_POSTGRESQL, modify_repository, query_repository
 from tests.operators.advice import READABLE, REVOKED, Operator, find_commands
 from tests.operators.host import Host
+
+DAY_SECONDS = 86_400
+_NO_SETTLING = "rotation_settle = 0"
+_DAMAGE_EVENT_PATTERN = re.compile("backup_segment_lost|backup_chain_ended|full_backup_lost")
 
 
 class History:
@@ -24,6 +32,11 @@ class History:
     def host(self) -> Host:
         return self.operator.host
 
+    @property
+    def is_automatic(self) -> bool:
+        """Whether ``backup setup`` has run. The advice may lead to it in the middle of a history."""
+        return read_policy(self.host.data) is not None
+
     @contextmanager
     def stopped(self):
         self.host.stop()
@@ -32,49 +45,65 @@ class History:
 
     def set_up(self, command: str) -> None:
         self.host.start()
-        with self.stopped():
-            # Otherwise each drop would wait for a minute.
-            configuration = next(self.host.data.rglob("coordinator.toml"))
-            lines = [line for line in configuration.read_text().splitlines() if "rotation_settle" not in line]
-            configuration.write_text("\n".join(["rotation_settle = 0", *lines, ""]))
         self.encrypt()
         self.encrypt()
-        self.operator.target.mkdir()
         self.operator.follow(command)
 
     def encrypt(self) -> bytes:
         key = retry_until_success(self.host.kms.create_key)["KeyMetadata"]["KeyId"]
         blob = self.host.kms.encrypt(KeyId=key, Plaintext=b"payroll")["CiphertextBlob"]
         self.keys[blob] = key
-        self.operator.expected[blob] = READABLE
+        self.operator.expect(blob, READABLE)
         return blob
 
-    def work(self) -> None:
-        # The first key never changes, so that there is always a readable ciphertext to lose.
-        blob = self.random.choice(list(self.keys)[1:])
+    def revoke(self, blob: bytes) -> None:
         self.host.kms.disable_key(KeyId=self.keys[blob])
-        self.operator.expected[blob] = REVOKED
+        self.operator.expect(blob, REVOKED)
+
+    def work(self) -> None:
+        # The first key is never disabled, so that there is always a readable ciphertext to lose.
+        self.revoke(self.random.choice(list(self.keys)[1:]))
         self.encrypt()
 
     def back_up(self) -> None:
-        if self.host.read_status().get("automatic_backup"):
+        if self.is_automatic:
             self.operator.follow("keystead backup now")
         else:
-            self.operator.follow(f"keystead backup --with-root-slots --to {self.operator.choose_directory()}.backup")
+            self.operator.follow(f"keystead backup --with-root-slots --to {self.operator.choose_name('full')}.backup")
+
+    def replace_recovery_key(self) -> None:
+        """The command advises a drill."""
+        self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
+        self.operator.follow("keystead backup recipient replace --recovery-key recovery.key")
 
     def rotate(self) -> None:
+        self._shorten_rotations()
         self.host.run("keystead rotation begin")
         self.host.run("keystead rotation status --follow")
+        self._wait_for_new_sessions()
+        self.encrypt()
+
+    def _shorten_rotations(self) -> None:
+        """Leave out the minute between the rewrapping and the retirement."""
+        configuration = next(self.host.data.rglob("coordinator.toml"))
+        lines = configuration.read_text().splitlines()
+        if _NO_SETTLING not in lines:
+            with self.stopped():
+                others = [line for line in lines if "rotation_settle" not in line]
+                configuration.write_text("\n".join([_NO_SETTLING, *others, ""]))
+
+    def _wait_for_new_sessions(self) -> None:
         # Without the usual minute before the retirement, services first have to renew their sessions.
         # One module can still accept an old session while the other rejects it.
         self.host.wait_for_modules()
         wait_until(lambda: get_outcome(self.host.kms.generate_random, NumberOfBytes=1) == READABLE)
-        self.encrypt()
 
     def rotate_and_drop(self) -> None:
         self.host.run(f"keystead domain request {self._format_signature()} change-parameters --retirement 1s")
         self.rotate()
-        self.back_up()
+        # Only an automatic backup to another disk permits the drop.
+        if not self.is_automatic or self.host.read_status()["automatic_backup"]["is_on_host"]:
+            self.back_up()
         while "drop-domain-key" not in (command := wait_until(self._read_rotation_advice)[0]):
             self.operator.follow(command)
         self.operator.follow(command.replace("request", f"request {self._format_signature()}"))
@@ -102,25 +131,40 @@ class History:
     def revert_host(self, *, only_database: bool = False) -> None:
         if not self.host.has_snapshot():
             self.take_snapshot()
-            self.operator.follow_status()
         with self.stopped():
             self.host.revert(only_database=only_database)
 
     def fail_over(self) -> None:
         """Switch to a copy of the database that lacks the latest changes."""
         self.take_snapshot()
-        self.operator.follow_status()
         self.revert_host(only_database=True)
+
+    def lose_host(self) -> None:
+        """Continue on a restored host."""
+        command = self.operator.format_restore_command(self.host.read_status(), self.operator.create_host().data)
+        self.operator.follow(command)
 
     def crash(self) -> None:
         self.work()
-        self.host.service.kill_all()
-        self.host.service = None
+        self.host.kill()
+        self.host.start()
+
+    def leave_changes_uncommitted(self) -> None:
+        """Have a module sign a change that the database rejects, and one that a crash keeps from being stored."""
+        first, second, *_ = self.keys.values()
+        alias = f"alias/{self.operator.choose_name('taken')}"
+        self.host.kms.create_alias(AliasName=alias, TargetKeyId=first)
+        assert get_outcome(self.host.kms.create_alias, AliasName=alias, TargetKeyId=second) == "AlreadyExistsException"
+        impatient = self.host.service.create_client(retries=SINGLE_ATTEMPT_RETRIES, read_timeout=0.5)
+        with self.host.lock_keys():
+            with suppress(ReadTimeoutError):
+                impatient.disable_key(KeyId=first)
+            self.host.kill()
         self.host.start()
 
     def clone(self) -> None:
         """Run a copy of the data directory, and revoke everything in it."""
-        copy = Host(self.operator.choose_directory())
+        copy = self.operator.create_host()
         with self.stopped():
             self.host.copy_to(copy.data)
         try:
@@ -132,40 +176,62 @@ class History:
 
     def step_clock(self) -> None:
         with self.stopped():
-            self.host.start(self.random.choice((-120, 120)))
-            self.work()
-            self.host.stop()
+            self.operator.clock.offset_seconds += self.random.choice((-3 * DAY_SECONDS, -120, 120, 3 * DAY_SECONDS))
+            print(f"the clock is {self.operator.clock.offset_seconds:+} s off")  # noqa: T201
+        self.work()
 
     def idle_for_a_week(self) -> None:
         with self.stopped():
+            self.operator.clock.offset_seconds += 8 * DAY_SECONDS
             self.host.expire_journal()
         self.work()
 
     def damage_target(self) -> None:
-        """Lose the newest segment. The restart makes the coordinator read the target now instead of within an hour."""
+        """Break something that a restore needs. The restart has the target read now, instead of within an hour."""
+        self.work()
         with self.stopped():
-            segments = sorted(self.operator.target.rglob("*.segment"), key=lambda path: path.stat().st_mtime_ns)
-            segments[-1].write_bytes(b"damaged")
+            pattern = self.random.choice(("*.segment", "*.age") if self.is_automatic else ("*.segment",))
+            file = max(self.operator.target.rglob(pattern), key=lambda path: path.stat().st_mtime_ns)
+            damage = self.random.choice((_overwrite, Path.unlink, _empty_directory))
+            print(f"{damage.__name__}: {file}")  # noqa: T201
+            damage(file)
+        wait_until(lambda: _DAMAGE_EVENT_PATTERN.search(self.host.read_log()))
 
     def roll_back_key(self) -> None:
         blob = self.encrypt()
         key = self.keys[blob]
         (row,) = query_repository(self.host.data, "SELECT head, head_hash FROM keys WHERE key_id = ?", key)
-        self.host.kms.disable_key(KeyId=key)
-        self.operator.expected[blob] = REVOKED
+        self.revoke(blob)
         with self.stopped():
             modify_repository(self.host.data, ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (*row, key)))
-        wait_until(lambda: not self.host.read_status()["healthy"])
+            self.host.may_have_rolled_back_keys = True
+        wait_until(lambda: "keys_rolled_back" in self.host.read_log())
         assert self.host.try_to_decrypt([blob]) != {blob: READABLE}
-        self.operator.may_have_rolled_back_keys = True
-        self.operator.follow_status()
-        self.operator.may_have_rolled_back_keys = False
+        assert self.operator.follow_first_advice()
+        self.host.may_have_rolled_back_keys = False
         assert any(b"repository-accept-loss" in file.read_bytes() for file in self.host.data.glob("auth*/trail-*/*"))
 
 
+def _overwrite(file: Path) -> None:
+    file.write_bytes(b"damaged")
+
+
+def _empty_directory(file: Path) -> None:
+    for neighbor in file.parent.iterdir():
+        neighbor.unlink()
+
+
 STEPS = (
-    *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "take_snapshot", "revert_host", "fail_over"),
-    *("crash", "step_clock", "idle_for_a_week", "damage_target", "roll_back_key"),
+    *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "revert_host", "fail_over", "lose_host"),
+    *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "roll_back_key"),
     # On PostgreSQL, a copy of the data directory would share the database.
     *(() if ON_POSTGRESQL else ("clone",)),
 )
+
+
+def choose_steps(random: Random, count: int, *, is_automatic: bool) -> list[str]:
+    """Return random steps. A revert goes back across some of those before it."""
+    steps = random.choices([*STEPS, "revert_host", *["replace_recovery_key"] * is_automatic], k=count)
+    if "revert_host" in steps:
+        steps.insert(random.randint(0, steps.index("revert_host")), "take_snapshot")
+    return steps

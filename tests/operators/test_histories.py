@@ -3,51 +3,83 @@
 ``KEYSTEAD_TEST_SOURCE`` names the ``src`` directory of another revision to test.
 """
 
+import time
+from pathlib import Path
 from random import Random  # noqa: TID251 - seeded
+from tempfile import TemporaryDirectory
 
 import pytest
 
+from keystead.services.coordinator.continuous_backup.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
 from tests.forking.programs import Forking, use_forking
 from tests.operators.advice import Operator
-from tests.operators.steps import STEPS, History
+from tests.operators.steps import History, choose_steps
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+AUTOMATIC_BACKUPS = "keystead backup setup --to TARGET --recovery-key recovery.key"
 CONTINUOUS_BACKUP = "keystead backup continuous --to TARGET"
-SETUP_COMMANDS = (CONTINUOUS_BACKUP,)
+SETUP_COMMANDS = (*[AUTOMATIC_BACKUPS] * 3, f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", CONTINUOUS_BACKUP)
 STEPS_PER_HISTORY = 4
+_OTHER_FILE_SYSTEM = "/dev/shm"  # noqa: S108 - the parent of a private directory
 
 
-def play(folder, random, setup, steps, *, checks_restores=True):
-    operator = Operator(folder)
+@pytest.fixture
+def operator(tmp_path, monkeypatch):
+    with TemporaryDirectory(dir=_OTHER_FILE_SYSTEM) as target:
+        operator = Operator(tmp_path, Path(target))
+        monkeypatch.setattr("botocore.crt.auth.get_current_datetime", operator.clock.read_time)
+        yield operator
+
+
+def play(operator, random, setup, steps):
     history = History(operator, random)
+    began = time.monotonic()
     # A history starts hundreds of processes, so even the soak forks them.
     with use_forking(Forking()):
         try:
             history.set_up(setup)
             operator.follow_status()
             for step in steps:
-                print(f"== {step}")  # noqa: T201
+                print(f"== {step}, after {time.monotonic() - began:.0f} s")  # noqa: T201
                 getattr(history, step)()
-                status = operator.follow_status()
-                if checks_restores:
-                    operator.check_promised_restore(status)
+                operator.follow_status()
         finally:
             operator.host.stop()
 
 
-def test_the_advised_backup_restores_and_a_rolled_back_key_is_released(tmp_path):
-    play(tmp_path, Random(0), CONTINUOUS_BACKUP, ["work", "roll_back_key"])
+def test_automatic_backups_restore_after_a_rolled_back_key_is_released(operator):
+    play(operator, Random(0), AUTOMATIC_BACKUPS, ["roll_back_key"])
 
 
-def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(tmp_path):
-    play(tmp_path, Random(0), CONTINUOUS_BACKUP, ["take_snapshot", "rotate", "revert_host"], checks_restores=False)
+def test_the_full_backup_that_the_continuous_backup_advises_restores(operator):
+    play(operator, Random(0), CONTINUOUS_BACKUP, [])
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        pytest.param(AUTOMATIC_BACKUPS, id="automatic"),
+        pytest.param(CONTINUOUS_BACKUP, id="manual", marks=pytest.mark.soak),
+    ],
+)
+def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator, setup):
+    operator.checks_restores = False  # the advice is itself a restore
+    play(operator, Random(0), setup, ["take_snapshot", "rotate", "revert_host"])
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("_number", range(choose_repetitions(16 if ON_POSTGRESQL else 1, 60)))
-def test_random_histories(tmp_path, _number):
+def test_random_histories(operator, _number):
     with use_random_seed() as seed:
         random = Random(seed)
-        play(tmp_path, random, random.choice(SETUP_COMMANDS), random.choices(STEPS, k=STEPS_PER_HISTORY))
+        setup = random.choice(SETUP_COMMANDS)
+        steps = choose_steps(random, STEPS_PER_HISTORY, is_automatic=setup != CONTINUOUS_BACKUP)
+        if random.randrange(4) == 0:
+            operator.target = operator.folder / "target-on-the-same-disk"
+            operator.target.mkdir()
+        if random.randrange(8) == 0:
+            operator.clock.ship_interval_seconds = SHIP_INTERVAL_SECONDS
+        print(f"seed {seed}: {setup}; {', '.join(steps)}")  # noqa: T201
+        play(operator, random, setup, steps)
