@@ -123,17 +123,18 @@ def test_the_very_next_get_obeys_the_keys_state_and_policy_and_is_an_event(insta
     wait_until(lambda: list_gets() == expected)
 
 
-def test_destroy_is_undone_once_the_name_is_free(installation, client):
+def test_destroy_is_undone_with_the_name_only_if_it_is_free(installation, client):
     kms, key = installation.create_client(), client.store(kmip.make_create_item(make_name_attribute("undone")))
     value = client.get(key)
     client.apply(Operation.DESTROY, key)
     assert get_failure(client, key) == Reason.ITEM_NOT_FOUND
     successor = client.store(kmip.make_create_item(make_name_attribute("undone")))
-    assert get_outcome(kms.cancel_key_deletion, KeyId=key) == "AlreadyExistsException"
-    client.apply(Operation.DESTROY, successor)
     kms.cancel_key_deletion(KeyId=key)
     kms.enable_key(KeyId=key)
-    assert (client.locate(make_name_attribute("undone")), client.get(key)) == ([key], value)
+    assert (client.locate(make_name_attribute("undone")), client.get(key)) == ([successor], value)
+    client.apply(Operation.DESTROY, successor)
+    kms.cancel_key_deletion(KeyId=successor)
+    assert client.locate(make_name_attribute("undone")) == [successor]
 
 
 def test_a_burst_over_the_quota_succeeds(installation, client):
