@@ -41,9 +41,25 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     assert failed == []
     assert "already has" in cluster.attempt(write_objects).stderr
     check_both_pods(cluster)
+    check_rsa_certificate_in_secret(cluster)
     cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
     for name, directory in (("kmip", "kmip"), ("keystead-kmip", "hosts/keystead-kmip")):
         cluster.type(f"cmp kmip-objects/{name}.pub copy/{directory}/operator_key.pub")
+
+
+def check_rsa_certificate_in_secret(cluster: Cluster) -> None:
+    patch = r"""--patch "{\"data\": {\"rsa.pem\": \"$(cat rsa.crt rsa.key | base64 --wrap 0)\"}}" """
+    cluster.type(
+        f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={SERVICE_NAME} -keyout rsa.key -out rsa.crt",
+        f"{operating.NAMESPACED_KUBECTL} patch secret keystead-kmip {patch}",
+        f"{operating.NAMESPACED_KUBECTL} rollout restart deployment/keystead-kmip",
+        f"{operating.NAMESPACED_KUBECTL} rollout status deployment/keystead-kmip",
+    )
+    connect = (
+        f"openssl s_client -connect {SERVICE_NAME}:{KMIP_PORT} -tls1_2 -cipher aRSA -cert nas.pem -key nas.key"
+        " -CAfile rsa.crt -verify_return_error"
+    )
+    poll_until(lambda: cluster.attempt(connect).returncode == 0, "a handshake with the RSA certificate")
 
 
 def check_both_pods(cluster: Cluster) -> None:
