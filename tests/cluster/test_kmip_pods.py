@@ -34,6 +34,7 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     operating.encrypt(cluster)
     write_objects, *approving, enable = pages.read_commands("kmip.md", "Add it to an existing cluster")
     cluster.type(pages.substitute(enable, {"kmip.enabled=true": "image=REGISTRY/keystead:NEW --timeout 15m"}))
+    cluster.type(read_section_commands("Upgrade")[-1])  # finishes it, which encrypted backups need
     assert "keystead kmip add-to-kubernetes" in cluster.attempt(enable).stderr
 
     with operating.record_failures(cluster) as failed:
