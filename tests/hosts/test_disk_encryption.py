@@ -13,18 +13,26 @@ from tests.hosts.virtual_machines import VirtualMachine, build_root_disk
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
 PAGE = "disk-encryption.md"
-WAIT_FOR_KEYS = "for _ in $(seq 20); do keystead status && exit; sleep 1; done; exit 1"
+INIT = "keystead init --operator-key key --no-strict --start"
+WARNING = "no encryption is visible"
+WAIT_FOR_KEYS = "while ((SECONDS < 300)); do keystead status && exit; sleep 1; done; exit 1"
 
 
 def read_script(heading: str) -> str:
     return "\n".join(pages.read_commands(PAGE, heading))
 
 
-@pytest.fixture
-def machine() -> Iterator[VirtualMachine]:
+@pytest.fixture(scope="module")
+def system() -> Iterator[Path]:
     with TemporaryDirectory(prefix="keystead-vm-") as name:
         build_root_disk(Path(name), read_script("Install the tools"))
-        machine = VirtualMachine(Path(name))
+        yield Path(name)
+
+
+@pytest.fixture
+def machine(system: Path) -> Iterator[VirtualMachine]:
+    with TemporaryDirectory(prefix="keystead-vm-") as name:
+        machine = VirtualMachine(Path(name), system)
         try:
             yield machine
         finally:
@@ -34,13 +42,13 @@ def machine() -> Iterator[VirtualMachine]:
 def test_the_volume_opens_only_with_its_tpm_or_its_recovery_key(machine: VirtualMachine) -> None:
     machine.boot(tpm="own")
     recovery_key = re.findall(r"(?:[a-z]{8}-){7}[a-z]{8}", machine.run(read_script("Create the volume")))[0]
-    assert "no encryption is visible" not in machine.run("keystead init --operator-key key --no-strict --start")
+    assert WARNING not in machine.run(INIT)
     domain = machine.run("cat /var/lib/keystead/module-1/pin; sync").strip()
     machine.lose_power()
     assert domain.encode() not in machine.data_disk.read_bytes()
 
     machine.boot(tpm="own")
-    assert "no encryption is visible" not in machine.run(WAIT_FOR_KEYS)
+    assert WARNING not in machine.run(WAIT_FOR_KEYS)
     machine.lose_power()
 
     machine.boot(tpm="another")
@@ -55,6 +63,25 @@ def test_the_volume_opens_only_with_its_tpm_or_its_recovery_key(machine: Virtual
     typing = {"cryptsetup open": f"echo {recovery_key} | cryptsetup open"}
     machine.run(f"export PASSWORD={recovery_key}\n{pages.substitute(recovering, typing)}")
     assert domain[:16] in machine.run(f"sync; {WAIT_FOR_KEYS}")
+    slots = machine.run("systemd-cryptenroll /dev/vdb").splitlines()[1:]
+    assert sorted(slot.split()[1] for slot in slots) == ["recovery", "tpm2"]
     machine.lose_power()
+
     machine.boot(tpm="another")
-    machine.run(WAIT_FOR_KEYS)
+    assert domain[:16] in machine.run(WAIT_FOR_KEYS)
+
+
+def test_an_existing_host_moves_to_the_volume(machine: VirtualMachine) -> None:
+    machine.boot(tpm="own")
+    assert WARNING in machine.run(INIT)
+    domain = machine.run("cat /var/lib/keystead/module-1/pin").strip()
+    stop, move, copy = (
+        pages.find_inline_code(PAGE, "Move an existing host", beginning) for beginning in ("systemctl", "mv", "cp")
+    )
+    machine.run("\n".join([stop, move, read_script("Create the volume"), copy, "sync"]))
+    machine.lose_power()
+
+    machine.boot(tpm="own")
+    status = machine.run(f"rm -r /var/lib/keystead.plain; {WAIT_FOR_KEYS}")
+    assert domain[:16] in status
+    assert WARNING not in status

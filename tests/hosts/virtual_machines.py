@@ -57,8 +57,9 @@ def build_root_disk(folder: Path, preparation: str) -> None:
 class VirtualMachine:
     """Boots the disk of ``build_root_disk``, with an empty second disk as ``/dev/vdb``."""
 
-    def __init__(self, folder: Path) -> None:
-        """The machine is off until ``boot``."""
+    def __init__(self, folder: Path, system: Path) -> None:
+        """Copy the files of ``build_root_disk`` from ``system`` into ``folder``. The machine is off until ``boot``."""
+        subprocess.run(["cp", "--sparse=always", "root.img", "vmlinuz", "initrd.img", folder], cwd=system, check=True)
         self._folder, self._running = folder, ExitStack()
         self.data_disk = folder / "data.img"
         with self.data_disk.open("wb") as disk:
