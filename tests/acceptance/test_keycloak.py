@@ -1,5 +1,6 @@
 """People sign in at a real Keycloak, with the settings of docs/how-to/sign-in.md, and assume their group's role."""
 
+import base64
 import hashlib
 import json
 import os
@@ -17,7 +18,7 @@ from typing import NamedTuple
 
 import boto3
 import pytest
-from botocore.exceptions import CredentialRetrievalError
+from botocore.exceptions import ClientError, CredentialRetrievalError
 
 from tests.acceptance.service import REPOSITORY, Service, run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
@@ -41,11 +42,26 @@ CLIENT = {
     "attributes": {"oauth2.device.authorization.grant.enabled": "true", "pkce.code.challenge.method": "S256"},
     "protocolMappers": [GROUPS_MAPPER],
 }
+OTHER_APPLICATION = {
+    "clientId": "wiki",
+    "publicClient": True,
+    "directAccessGrantsEnabled": True,
+    "protocolMappers": [
+        {**GROUPS_MAPPER, "config": {"claim.name": "groups", "full.path": "true", "access.token.claim": "true"}},
+        {
+            "name": "audience",
+            "protocol": "openid-connect",
+            "protocolMapper": "oidc-audience-mapper",
+            "config": {"included.client.audience": "keystead", "access.token.claim": "true"},
+        },
+    ],
+}
+"""Its access tokens have Keystead's audience and the user's groups."""
 REALM = {
     "realm": "acme",
     "enabled": True,
     "groups": [{"name": "payments"}, {"name": "sales"}],
-    "clients": [CLIENT],
+    "clients": [CLIENT, OTHER_APPLICATION],
     "users": [
         {
             "username": name,
@@ -191,6 +207,19 @@ def test_a_member_signs_in_on_another_device_although_keycloak_demands_pkce(site
         page = f"{found[1]}?user_code={found[2]}"
         subprocess.run([sys.executable, BROWSER, site.certificate, "member", page], check=True)
         assert json.loads(login.communicate()[0])["AccessKeyId"].startswith("ASIA")
+
+
+def test_the_access_token_of_another_application_assumes_no_role(site: Site) -> None:
+    form = b"grant_type=password&client_id=wiki&username=member&password=member"
+    tls = ssl.create_default_context(cafile=site.certificate)
+    with urllib.request.urlopen(f"{site.issuer}/protocol/openid-connect/token", form, context=tls) as response:  # noqa: S310 - loopback
+        token = json.load(response)["access_token"]
+    claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    assert "keystead" in claims["aud"]
+    assert claims["groups"] == ["/payments"]
+    sts = boto3.client("sts", "us-east-1", endpoint_url=site.service.environment["AWS_ENDPOINT_URL_STS"])
+    with pytest.raises(ClientError, match="InvalidIdentityToken"):
+        sts.assume_role_with_web_identity(RoleArn=ROLE, RoleSessionName="wiki", WebIdentityToken=token)
 
 
 def test_keycloaks_encryption_key_is_reported_as_skipped(site: Site) -> None:

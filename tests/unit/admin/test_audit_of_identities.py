@@ -1,5 +1,6 @@
 """``keystead audit`` on the trail of an authentication service, which commands of its host write too."""
 
+import errno
 import json
 from pathlib import Path
 from shutil import rmtree
@@ -95,3 +96,18 @@ def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     former, new = shell.list_shown_events()
     assert former["additionalEventData"]["module"] == SERVICE.operator.id.hex()
     assert new["additionalEventData"]["module"] == derive_operator_id(other.public_key).hex()
+
+
+def test_a_change_that_the_disk_refused_is_not_shown_as_done(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    write = HostDisk.write
+
+    def fail(disk: HostDisk, name: str, content: bytes) -> None:
+        if name == "credentials.sealed":
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(disk, name, content)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(HostDisk, "write", fail)
+        shell("principal", "put", "user/ada", ending=ExitStatus.FAILED)
+    (line,) = shell("audit", "show").splitlines()
+    assert line.split()[4] == "MaybeStored:DiskError"
