@@ -106,8 +106,14 @@ export function chip(text) {
     return h("span", { class: "chip", title: escapeInvisible(text) }, text);
 }
 
+/** Let a long name wrap after its separators, so that it does not break in the middle of a word. */
+export function breakableName(name) {
+    if (typeof name !== "string") return name;
+    return name.split(/(?<=[/:._@])(?=\w)/).map((part, index) => [index > 0 && h("wbr", {}), part]);
+}
+
 export function code(text) {
-    return h("code", {}, text);
+    return h("code", {}, breakableName(text));
 }
 
 export function button(text, click, attributes = {}) {
@@ -126,7 +132,7 @@ export function copyableCode(text, label) {
 }
 
 export function link(path, parameters, ...content) {
-    return h("a", { href: buildViewUrl(path, parameters) }, content);
+    return h("a", { href: buildViewUrl(path, parameters) }, content.map(breakableName));
 }
 
 /** Return the URL of a view. It is always a fragment of this page, whatever the arguments contain. */

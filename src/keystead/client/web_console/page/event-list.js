@@ -3,6 +3,7 @@
 import { showDialog } from "./dialog.js";
 import {
     badge,
+    breakableName,
     button,
     errorNotice,
     formatErrorTitle,
@@ -106,7 +107,7 @@ function listColumns({ keyId: _, ...filter }) {
             sortBy: (event) => event.time,
             render: (event) => h("span", { class: "nowrap" }, formatTime(event.time)),
         },
-        { name: "Operation", sortBy: (event) => event.name, render: (event) => event.name },
+        { name: "Operation", sortBy: (event) => event.name, render: (event) => breakableName(event.name) },
         { name: "Caller", sortBy: (event) => event.caller, render: renderCaller },
         { name: "Key", render: (event) => event.keys.map((arn) => h("div", {}, keyLink(arn))) },
         { name: "Result", sortBy: (event) => event.error ?? "Succeeded", render: renderResult },

@@ -3,6 +3,7 @@
 import { formatHour, renderChart, renderHourTable, renderLegend, SECONDS_PER_HOUR, setRelativeSize } from "./chart.js";
 import {
     asyncContent,
+    breakableName,
     buildViewUrl,
     button,
     card,
@@ -191,7 +192,7 @@ function renderCounts(counts, filter, showEvents) {
             { class: "thirds" },
             renderRanking("Top callers", counts.Callers, renderCaller),
             renderRanking("Top keys", counts.Keys, keyLink, keysRemark),
-            renderRanking("Top operations", counts.Operations, (name) => name),
+            renderRanking("Top operations", counts.Operations, breakableName),
         ),
     ];
 }

@@ -1,6 +1,6 @@
 // Links to keys by ARN. Each link shows the key ID until the key's alias has been loaded.
 
-import { code, link, setContent } from "./elements.js";
+import { breakableName, code, link, setContent } from "./elements.js";
 import { getResourceId } from "./format.js";
 import { call } from "./service.js";
 
@@ -9,7 +9,7 @@ const aliasCache = new Map();
 export function keyLink(arn) {
     if (!aliasCache.has(arn)) aliasCache.set(arn, fetchAlias(arn));
     const element = link(["keys", arn], {}, code(getResourceId(arn)));
-    aliasCache.get(arn).then((name) => name && setContent(element, name));
+    aliasCache.get(arn).then((name) => name && setContent(element, breakableName(name)));
     return element;
 }
 

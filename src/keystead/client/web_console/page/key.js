@@ -7,6 +7,7 @@ import {
     announce,
     asyncContent,
     badge,
+    breakableName,
     button,
     card,
     chip,
@@ -232,7 +233,7 @@ async function renderGrants(key) {
         h(
             "div",
             { class: "name-cell" },
-            changes.getGrantee(grant),
+            breakableName(changes.getGrantee(grant)),
             h("small", {}, grant.Name || code(grant.GrantId.slice(0, 16))),
         ),
         [grant.Operations.join(", "), grant.Constraints && h("small", {}, code(JSON.stringify(grant.Constraints)))],
