@@ -61,6 +61,15 @@ class SqlJournal:
         rows = await self._database.fetch(_SELECT_OLDEST_ENTRY, (1,))
         return int(rows[0][0]) if rows else 0
 
+    async def read_extent(self) -> tuple[int, int] | None:
+        """Return the time of the oldest entry, and the size in bytes of the later ones; None if there is none."""
+        oldest = await self._database.fetch(_SELECT_OLDEST_ENTRY, (1,))
+        newest = await self._database.fetch(_SELECT_NEWEST_ENTRY)
+        if not oldest or not newest:
+            return None
+        _, time, oldest_total = oldest[0]
+        return int(time), int(newest[0][3] - oldest_total)
+
     async def read_durable_entries(self, after: Checkpoint | None) -> list[JournalEntry] | None:
         """Return a batch of durable journal entries after a checkpoint, or from the start.
 

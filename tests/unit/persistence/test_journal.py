@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from keystead.admin.status import journal_reach
 from keystead.core import journal
 from keystead.core.domain import change_request
 from keystead.core.keys.attachments import KeyGrant, encode_grants
@@ -445,6 +446,27 @@ def test_the_journal_is_pruned_to_its_size(cluster_runner):
         assert await cluster.journal.read_oldest_position() == 3
 
     cluster_runner(script)
+
+
+def test_status_shows_how_far_back_the_pruned_journal_reaches(cluster_runner):
+    async def script(cluster):
+        assert await journal_reach.read_journal_reach(cluster.database, 0) is None
+        await cluster.create()
+        for hour in range(5):
+            await cluster.change(b"%d" % hour * 1000)
+            await cluster.journal.sequence_pending_changes(hour * 3_600_000)
+        await cluster.journal.prune(0, max_bytes=2500)
+        report = await journal_reach.read_journal_reach(cluster.database, 5 * 3_600_000)
+        assert report.since == "1970-01-01T02:00:00+00:00"
+        assert 2000 < report.bytes <= 2500
+        assert journal_reach.describe_journal_reach(report) == "reaches back 3 h 0 min (0 of 512 MiB)"
+
+    cluster_runner(script)
+
+
+def test_status_says_when_size_has_shortened_the_journal():
+    report = journal_reach.JournalReport("", 2 * 86_400, journal.MAX_RETAINED_BYTES - 1)
+    assert "2 d 0 h only, because it is full (511 of 512 MiB)" in journal_reach.describe_journal_reach(report)
 
 
 def test_a_failed_change_is_not_recorded(cluster_runner):

@@ -16,7 +16,7 @@ from keystead.admin.backup.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.lost_changes import check_for_lost_changes
-from keystead.admin.status import database_servers, next_steps, readiness, service_checks
+from keystead.admin.status import database_servers, journal_reach, next_steps, readiness, service_checks
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.next_steps import Problem
 from keystead.core import emergency_mode, metrics
@@ -120,6 +120,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """What a production host still lacks."""
     declared_disk_encryption: str = ""
     """The encryption that the operator has declared, and that the host cannot see."""
+    journal: journal_reach.JournalReport | None = None
+    """None if no change has been recorded, or if the database does not respond."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -151,9 +153,12 @@ async def _collect_status(data: Path) -> StatusReport:
     servers, server_problems = await _query_database_servers(repository, emergency_mode_until)
     try:
         keys, key_problems, backup, backup_warnings = await _read_key_status(data, backup_command)
+        async with open_database_context(repository) as database:
+            journal = await journal_reach.read_journal_reach(database, HostClock().now())
         database_problems = []
     except RepositoryError as error:
         keys, key_problems, backup, backup_warnings = None, [], None, []
+        journal = None
         is_unnoticed = (
             is_postgresql_url(repository)
             and components.get("repository")
@@ -215,6 +220,7 @@ async def _collect_status(data: Path) -> StatusReport:
         ),
         declared_disk_encryption=read_setup_record(Path()).disk_encryption,
         emergency_mode_until=emergency_mode_until,
+        journal=journal,
     )
 
 
@@ -573,8 +579,7 @@ def _print_status(report: StatusReport, data: Path) -> None:
         )
     if report.database:
         console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
-    console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
-    _print_backups(report)
+    _print_keys_and_backups(report)
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not respond")
         _print_advice(report)
@@ -598,8 +603,11 @@ def _print_status(report: StatusReport, data: Path) -> None:
     _print_advice(report)
 
 
-def _print_backups(report: StatusReport) -> None:
+def _print_keys_and_backups(report: StatusReport) -> None:
     console = create_console()
+    console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
+    if report.journal is not None:
+        console.print(f"journal    {journal_reach.describe_journal_reach(report.journal)}")
     backup = full_status.describe_backup(report.backup, HostClock().now())
     if report.automatic_backup is not None:
         backup = automatic_status.describe_automatic_backups(report.automatic_backup, HostClock().now())
