@@ -2,6 +2,7 @@
 
 import argparse
 import importlib
+import signal
 import sys
 from typing import Final
 
@@ -51,6 +52,8 @@ def main() -> None:
     if unknown := set(arguments.names) - set(BENCHMARK_NAMES):
         parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
     options = Options(seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys)
+    # A background job ignores Ctrl-C, and so would the services, which are stopped with it.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     sections: dict[str, list[Figure]] = {}
     for name in arguments.names or BENCHMARK_NAMES:
         sections[name] = importlib.import_module(f"benchmarks.{name}").measure(options)
