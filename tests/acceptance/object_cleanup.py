@@ -35,8 +35,8 @@ class Backend:
 
     def list_records(self, prefix: str) -> set[str]:
         """Return the keys under a prefix of the system bucket."""
-        listing = self.client.list_objects_v2(Bucket=SYSTEM_BUCKET, Prefix=prefix)
-        return {entry["Key"] for entry in listing.get("Contents", ())}
+        pages = self.client.get_paginator("list_objects_v2").paginate(Bucket=SYSTEM_BUCKET, Prefix=prefix)
+        return {entry["Key"] for page in pages for entry in page.get("Contents", ())}
 
     def sweep(self, days_later: int) -> None:
         """Sweep as a storage service would after some days."""

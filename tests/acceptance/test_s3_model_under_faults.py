@@ -1,9 +1,7 @@
 """Random histories with concurrent clients and kills, on the embedded object store and on Ceph's gateway."""
 
-import tomllib
 from contextlib import closing, suppress
 from functools import partial
-from itertools import combinations_with_replacement
 from random import Random
 from threading import Event
 
@@ -11,15 +9,22 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.services.storage import stored_listings
-from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.client import BucketClient, Request
+from tests.acceptance.s3_model.documents import generate_configuration, list_invalid_requests
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.machine import run_histories
-from tests.acceptance.s3_model.random_requests import RandomRequests, generate_keys
+from tests.acceptance.s3_model.pairs import run_all_pairs
+from tests.acceptance.s3_model.random_requests import FUTURE_DATES, RandomRequests, generate_keys
 from tests.acceptance.s3_model.reference import ABORT_UPLOAD, DAYS_MEMBERS, EXPIRE, EXPIRE_NONCURRENT
 from tests.acceptance.s3_model.store_limits import RADOSGW, REJECTION_CODE, SEAWEEDFS, find_stranded_version
-from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store, stranding_new_version
+from tests.acceptance.s3_model.targets import (
+    NO_RETRIES,
+    create_backend,
+    create_target,
+    find_embedded_store,
+    stranding_new_version,
+)
 from tests.acceptance.service import running_keystead
 from tests.acceptance.storage_process import running_storage
 from tests.cluster.control_plane import poll_until
@@ -66,11 +71,7 @@ def target(request, installation, store, process):
 
 @pytest.fixture
 def backend(request, installation, store):
-    if store == RADOSGW:
-        gateway = request.getfixturevalue("gateway")
-        return Backend(gateway.url, gateway.credentials)
-    configuration = tomllib.loads((installation.data / "run" / "storage.toml").read_text())
-    return Backend(configuration["object_store"], installation.data / configuration["object_store_credentials"])
+    return create_backend(installation, request.getfixturevalue("gateway") if store == RADOSGW else None)
 
 
 @pytest.mark.parametrize("store", [RADOSGW])
@@ -82,32 +83,66 @@ def test_concurrent_clients(target):
     run_histories(target, choose_repetitions(8, 100), has_races=True)
 
 
-def prepare_change(history, requests, kind, key):
-    if kind != "complete":
-        return getattr(requests, kind)()
-    upload = {"Key": key, "UploadId": history.call("create_multipart_upload", Key=key).members["UploadId"]}
-    part = {"PartNumber": 1, "ETag": history.call("upload_part", **upload, PartNumber=1, Body=b"part").members["ETag"]}
-    condition = {"IfMatch": history.model.find(key).etag}
-    return Request("complete_multipart_upload", upload | condition | {"MultipartUpload": {"Parts": [part]}})
-
-
 @pytest.mark.parametrize("has_object_lock", [False, True])
 def test_every_two_changes_of_an_object_take_turns_on_two_services(
     request, installation, store, target, has_object_lock
 ):
-    kinds = ["put", "copy", "complete", "delete", "delete_version", "tag", "rewrap", *["lock"] * has_object_lock]
     gateway = request.getfixturevalue("gateway") if store == RADOSGW else None
     with running_storage(installation.data, gateway) as second, use_random_seed() as seed:
         peer = BucketClient(second.create_s3_client(retries=NO_RETRIES))
         rng = Random(seed)
-        for _ in range(choose_repetitions(1, 10)):
-            history = History(target, has_object_lock=has_object_lock)
-            for pair in combinations_with_replacement(kinds, 2):
-                (key,) = generate_keys(rng, 1)
-                history.call("put_object", Key=key, Body=b"first")
-                requests = RandomRequests(rng, history.model, [key], target.kms_keys)
-                history.run_concurrently([prepare_change(history, requests, kind, key) for kind in pair], [0, 0], peer)
-            history.finish()
+        for _ in range(choose_repetitions(1, 5)):
+            mismatches = run_all_pairs(target, peer, rng, has_object_lock=has_object_lock)
+            assert not mismatches, "\n\n".join(f"PAIR {pair}: {mismatch}" for pair, mismatch in mismatches.items())
+
+
+@pytest.mark.parametrize("has_object_lock", [False, True])
+def test_every_invalid_request_is_refused(target, has_object_lock):
+    history = History(target, has_object_lock=has_object_lock)
+    history.call("put_object", Key="a", Body=b"content")
+    for invalid in list_invalid_requests("a"):
+        history.run_invalid(invalid, "a")
+    history.finish()
+
+
+def test_random_names_and_headers_are_read_back(target):
+    with closing(History(target)) as history, use_random_seed() as seed:
+        rng = Random(seed)
+        for _ in range(choose_repetitions(150, 2000)):
+            (key,) = generate_keys(rng, 1)
+            history.run(RandomRequests(rng, history.model, [key], target.kms_keys).put())
+            history.call("get_object", Key=key)
+
+
+@pytest.mark.parametrize("names_missing_bucket", [False, True])
+def test_unsigned_requests_write_nothing(target, names_missing_bucket):
+    history = History(target)
+    history.call("put_object", Key="a", Body=b"content")
+    with use_random_seed() as seed:
+        requests = RandomRequests(Random(seed), history.model, ["a"], target.kms_keys)
+        for kind in ("put", "copy", "delete", "tag", "rewrap", "upload", "switch_versioning", "configure_lifecycle"):
+            history.run_unsigned(getattr(requests, kind)(), names_missing_bucket=names_missing_bucket)
+    history.finish()
+
+
+def test_a_retention_period_and_a_legal_hold_take_turns(target):
+    """The window of this race is so short that one round of all pairs rarely hits it."""
+    history = History(target, has_object_lock=True)
+    retention = {"Mode": "COMPLIANCE", "RetainUntilDate": FUTURE_DATES[0]}
+    for number in range(choose_repetitions(20, 300)):
+        key = str(number)
+        history.call("put_object", Key=key, Body=b"content", ObjectLockLegalHoldStatus="ON")
+        retain = Request("put_object_retention", {"Key": key, "Retention": retention})
+        release = Request("put_object_legal_hold", {"Key": key, "LegalHold": {"Status": "OFF"}})
+        history.run_concurrently([retain, release], [0, number % 4 / 1000])
+
+
+def test_random_documents_are_read_back_as_they_were_set(target):
+    with closing(History(target)) as history, use_random_seed() as seed:
+        rng = Random(seed)
+        for _ in range(choose_repetitions(60, 1000)):
+            for request in generate_configuration(rng):
+                history.run(request)
 
 
 def test_killed_storage_service(target, process):
@@ -181,6 +216,30 @@ def test_lifecycle_rules_expire_either_a_stranded_version_or_the_null_one(
         target.apply_lifecycle_rules()
         assert target.client.send(Request("get_object", {"Key": "a"})).members["Body"] == remaining
         assert len(target.client.send(Request("list_object_versions")).members["Versions"]) == 1
+
+
+@pytest.mark.parametrize(
+    ("members", "kept_sizes"),
+    [
+        ({"Filter": {"ObjectSizeGreaterThan": 2}, EXPIRE_NONCURRENT: {"NoncurrentDays": 1}}, [4, 2, 1]),
+        ({"Filter": {"ObjectSizeLessThan": 2}, EXPIRE_NONCURRENT: {"NoncurrentDays": 1}}, [4, 3, 2]),
+        ({"Filter": {"Prefix": ""}, EXPIRE_NONCURRENT: {"NoncurrentDays": 1, "NewerNoncurrentVersions": 1}}, [4, 3]),
+    ],
+)
+def test_a_limit_on_sizes_or_versions_is_applied_or_refused(store, target, members, kept_sizes):
+    with closing(History(target)) as history:
+        history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+        for size in (1, 2, 3, 4):
+            history.call("put_object", Key="a", Body=bytes(size))
+        rule = {"ID": "limited", "Status": "Enabled", **members}
+        response = history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
+        if store == RADOSGW:
+            assert response.error == REJECTION_CODE
+            return
+        target.age_bucket(history.bucket, 2)
+        target.apply_lifecycle_rules()
+        versions = target.client.send(Request("list_object_versions")).members["Versions"]
+        assert [size for *_, size in versions] == kept_sizes
 
 
 @pytest.mark.parametrize("is_versioned", [False, True])

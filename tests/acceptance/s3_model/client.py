@@ -1,6 +1,7 @@
 """Sends the model's requests to a real storage service, and puts the responses into the model's form."""
 
 import threading
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -22,7 +23,11 @@ _LISTED_MEMBERS = {
 
 @dataclass(frozen=True)
 class Request:
-    """A call of boto3 without its bucket. ``ExtraHeaders`` among the arguments are sent as they are."""
+    """A call of boto3 without its bucket.
+
+    Some arguments are ours: ``ExtraHeaders`` are sent as they are, ``PauseSeconds`` interrupts the body in its middle,
+    and ``IsUnsigned`` removes the signature.
+    """
 
     operation: str
     arguments: Members = field(default_factory=dict)
@@ -57,6 +62,7 @@ class BucketClient:
         self.bucket = ""
         self._current = threading.local()
         s3.meta.events.register("before-sign.s3.*", self._edit_before_signing)
+        s3.meta.events.register("before-send.s3.*", self._edit_before_sending)
 
     def _edit_before_signing(self, request: Any, **_: Any) -> None:
         for name, value in getattr(self._current, "headers", {}).items():
@@ -64,12 +70,20 @@ class BucketClient:
         if getattr(self._current, "is_rewrap", False):
             request.method, request.url = "POST", request.url + ("&" if "?" in request.url else "?") + "rewrap"
 
+    def _edit_before_sending(self, request: Any, **_: Any) -> None:
+        if getattr(self._current, "is_unsigned", False):
+            del request.headers["Authorization"]
+        if pause_seconds := getattr(self._current, "pause_seconds", 0):
+            request.body = _pause_halfway(request.body.read(), pause_seconds)
+
     def send(self, request: Request) -> Response:
-        arguments = {**request.arguments, "Bucket": self.bucket}
+        arguments = {"Bucket": self.bucket, **request.arguments}
+        self._current.is_unsigned = arguments.pop("IsUnsigned", False)
+        self._current.pause_seconds = arguments.pop("PauseSeconds", 0)
         self._current.headers = arguments.pop("ExtraHeaders", {})
         self._current.is_rewrap = request.operation == "rewrap_object"
         if "CopySource" in arguments:
-            arguments["CopySource"] = {**arguments["CopySource"], "Bucket": self.bucket}
+            arguments["CopySource"] = {**arguments["CopySource"], "Bucket": arguments["Bucket"]}
         try:
             return Response(_normalize(self._call(request.operation, arguments)))
         except ClientError as error:
@@ -79,7 +93,7 @@ class BucketClient:
         except BotoCoreError as error:
             return Response({}, NO_RESPONSE, type(error).__name__)
         finally:
-            self._current.headers, self._current.is_rewrap = {}, False
+            vars(self._current).clear()
 
     def _call(self, operation: str, arguments: Members) -> Members:
         if operation == "rewrap_object":  # boto3 lacks it, but its request and response look like those of HeadObject
@@ -94,6 +108,12 @@ class BucketClient:
             with closing(response["Body"]) as body:
                 response["Body"] = body.read()
         return response
+
+
+def _pause_halfway(body: bytes, seconds: float) -> Iterator[bytes]:
+    yield body[: len(body) // 2]
+    threading.Event().wait(seconds)
+    yield body[len(body) // 2 :]
 
 
 def _normalize(response: Members) -> Members:

@@ -23,6 +23,12 @@ from tests.acceptance.s3_model.targets import Target
 
 _PAST_DATE = datetime(2020, 1, 1, tzinfo=UTC)
 _UNKNOWN_OUTCOMES = (NO_RESPONSE, "ServiceUnavailable", "InternalError")
+_CONFIGURATION_READS = (
+    "get_bucket_versioning",
+    "get_bucket_lifecycle_configuration",
+    "get_bucket_cors",
+    "get_bucket_tagging",
+)
 
 
 class Mismatch(AssertionError):
@@ -35,7 +41,7 @@ def apply(model: Bucket, store: str, request: Request, response: Response) -> No
         return
     if store_limits.absorb_unlisted_parts(model, store, request, response):
         return
-    if request.operation == "delete_objects" and not response.error:
+    if request.operation == "delete_objects" and not response.error and not model.is_deleted:
         for single_request, single_response in _split_deletions(request, response):
             apply(model, store, single_request, single_response)
         return
@@ -45,6 +51,8 @@ def apply(model: Bucket, store: str, request: Request, response: Response) -> No
 def _apply_strictly(model: Bucket, request: Request, response: Response) -> None:
     model.assigned = response.members
     try:
+        if model.is_deleted:
+            raise S3Error("NoSuchBucket", *(("NoSuchUpload",) if "UploadId" in request.arguments else ()))
         expected = getattr(model, request.operation)(**request.arguments)
     except S3Error as error:
         _compare_error(request, error, response)
@@ -88,7 +96,6 @@ class History:
         self._client = target.client
         self._client.bucket = self.bucket = f"history-{uuid4().hex}"
         self._log = [f"create_bucket(ObjectLockEnabledForBucket={has_object_lock}) on {target.store}"]
-        self._lifecycle: Members = {}
         self.model = Bucket(target.default_key, has_object_lock, "Enabled" if has_object_lock else None)
         self._client.s3.create_bucket(Bucket=self._client.bucket, ObjectLockEnabledForBucket=has_object_lock)
 
@@ -102,16 +109,42 @@ class History:
             apply(self.model, self._target.store, request, response)
         except Mismatch as mismatch:
             self._fail(str(mismatch))
-        if request.operation == "put_bucket_lifecycle_configuration" and not response.error:
-            self._lifecycle = request.arguments["LifecycleConfiguration"]
         return response
 
+    def run_invalid(self, request: Request, key: str) -> None:
+        """Send a request that S3 refuses in any bucket. It must change neither the configuration nor the object."""
+        configuration = self._read_configuration()
+        response = self._send(request, "invalid: ")
+        if response.error is None or response.error in _UNKNOWN_OUTCOMES:
+            self._fail(f"{request.operation} must be refused, but gave {response.error or 'success'}")
+        if self._read_configuration() != configuration:
+            self._fail(f"{request.operation} was refused, but changed the bucket's configuration")
+        self._choose([[]], self._observe({key}))
+
+    def run_unsigned(self, request: Request, *, names_missing_bucket: bool) -> None:
+        """Send a request without its signature. The storage service must refuse it, and write no record of its own."""
+        bucket = f"missing-{uuid4().hex}" if names_missing_bucket else self.bucket
+        records = self._target.list_records()
+        response = self._send(Request(request.operation, request.arguments | {"Bucket": bucket, "IsUnsigned": True}))
+        if response.error not in ("AccessDenied", "403"):
+            self._fail(f"{request.operation} without a signature gave {response.error or 'success'}")
+        if written := self._target.list_records() - records:
+            self._fail(f"{request.operation} without a signature wrote {sorted(written)}")
+
+    def _read_configuration(self) -> list[Response]:
+        return [self._client.send(Request(operation)) for operation in _CONFIGURATION_READS]
+
     def run_concurrently(
-        self, requests: Sequence[Request], delays: Sequence[float], peer: BucketClient | None = None
+        self,
+        requests: Sequence[Request],
+        delays: Sequence[float],
+        peer: BucketClient | None = None,
+        keys: set[str] | None = None,
     ) -> None:
         """Send requests at the same time. Some order of them must explain their responses and the state after them.
 
-        ``peer`` is a client of another storage service, which then gets every second request.
+        ``peer`` is a client of another storage service, which then gets every second request. ``keys`` are read
+        afterwards; by default those that the requests name.
         """
         peer = peer or self._client
         peer.bucket = self.bucket
@@ -124,7 +157,7 @@ class History:
             exchanges = list(pool.map(send_later, requests, delays, cycle((self._client, peer))))
         exchanges = [pair for pair in exchanges if not store_limits.is_lost_race(self._target.store, *pair)]
         orders = list(permutations(exchanges))
-        self._choose(orders, self._observe({request.arguments["Key"] for request in requests}))
+        self._choose(orders, self._observe(keys or {request.arguments["Key"] for request in requests}))
 
     def run_interrupted(self, request: Request, interrupt: Callable[[], None]) -> None:
         """Kill and restart a process during a request. Without a response, it has had its whole effect or none."""
@@ -170,7 +203,7 @@ class History:
             return
         if self._target.store == store_limits.SEAWEEDFS:  # it also expires the parts of uploads
             self._abort_uploads()
-        rules = [rule | {"Expiration": {"Date": _PAST_DATE}} for rule in self._lifecycle["Rules"]]
+        rules = [rule | {"Expiration": {"Date": _PAST_DATE}} for rule in self.model.documents["Rules"]]
         if self.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": rules}).error:
             return
         self._apply_lifecycle_rules(age_days=0)
@@ -195,6 +228,8 @@ class History:
     def finish(self) -> None:
         """Read everything. Then delete what is not locked, and the bucket if that is all."""
         self.call("get_bucket_versioning")
+        if self.model.is_deleted:
+            return
         self.call("list_multipart_uploads")
         self._choose([[]], self._observe(set(self.model.objects)))
         self._abort_uploads()
@@ -207,7 +242,7 @@ class History:
 
     def close(self) -> None:
         """Keep the store from applying this bucket's rules in later histories."""
-        if self._lifecycle:
+        if self.model.rules:
             self._client.send(Request("delete_bucket_lifecycle"))
 
     def _abort_uploads(self) -> None:

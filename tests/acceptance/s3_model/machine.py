@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
-from tests.acceptance.s3_model import store_limits
+from tests.acceptance.s3_model import documents, store_limits
 from tests.acceptance.s3_model.client import Request
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.random_requests import RandomRequests, generate_keys
@@ -25,6 +25,7 @@ _OPTIONAL_STEPS = (
     {"put": 8, "tag": 10, "configure_lifecycle": 4, "expire": 2},
     {"upload": 6},
     {"rewrap": 3, "copy": 6},
+    {"configure": 3, "invalid": 4, "unsigned": 1},
 )
 """Kinds of steps with their weights. A history has only some groups, so that it goes deep into their features."""
 _RACING_STEPS = ("put", "put", "copy", "copy", "delete", "tag", "rewrap", "read")
@@ -68,6 +69,15 @@ class BucketMachine(RuleBasedStateMachine):
         self._has_failed = True
         if kind == "expire":
             self._history.expire()
+        elif kind == "configure":
+            for request in documents.generate_configuration(rng):
+                self._history.run(request)
+        elif kind == "invalid":
+            key = rng.choice(self._keys)
+            self._history.run_invalid(rng.choice(documents.list_invalid_requests(key)), key)
+        elif kind == "unsigned":
+            request = self._generate(rng, rng.choice(_INTERRUPTED_STEPS), self._keys)
+            self._history.run_unsigned(request, names_missing_bucket=rng.random() < 0.5)
         elif kind == "race":
             self._race(rng)
         elif kind == "kill":

@@ -86,7 +86,7 @@ def is_conditional(request: Members) -> bool:
 
 def parse_rules(configuration: Members) -> list[LifecycleRule]:
     rules = []
-    for rule in configuration["Rules"]:
+    for rule in (rule for rule in configuration["Rules"] if rule["Status"] == "Enabled"):
         selection = rule["Filter"].get("And", rule["Filter"])
         tags = parse_tag_set(selection.get("Tags", [selection["Tag"]] if "Tag" in selection else []))
         rules += [
@@ -111,6 +111,9 @@ class Bucket:
     """The versions of each key, newest first."""
     uploads: dict[str, Upload] = field(default_factory=dict)
     rules: list[LifecycleRule] = field(default_factory=list)
+    documents: Members = field(default_factory=dict)
+    """The members of each configuration that is read back as it was set."""
+    is_deleted: bool = False
     assigned: Members = field(default_factory=dict)
 
     def get_versions(self, key: str) -> list[Version]:
@@ -350,10 +353,31 @@ class Bucket:
 
     def put_bucket_lifecycle_configuration(self, **request: Any) -> Members:
         self.rules = parse_rules(request["LifecycleConfiguration"])
+        self.documents |= request["LifecycleConfiguration"]
         return {}
+
+    def get_bucket_lifecycle_configuration(self) -> Members:
+        if "Rules" not in self.documents:
+            raise S3Error("NoSuchLifecycleConfiguration")
+        return {"Rules": self.documents["Rules"]}
+
+    def put_bucket_cors(self, **request: Any) -> Members:
+        self.documents |= request["CORSConfiguration"]
+        return {}
+
+    def get_bucket_cors(self) -> Members:
+        return {"CORSRules": self.documents["CORSRules"]}
+
+    def put_bucket_tagging(self, **request: Any) -> Members:
+        self.documents |= request["Tagging"]
+        return {}
+
+    def get_bucket_tagging(self) -> Members:
+        return {"TagSet": parse_tag_set(self.documents["TagSet"])}
 
     def delete_bucket_lifecycle(self) -> Members:
         self.rules = []
+        self.documents.pop("Rules", None)
         return {}
 
     def _is_due(self, action: str, key: str, tags: dict[str, str], age_days: int) -> bool:
@@ -401,4 +425,5 @@ class Bucket:
     def delete_bucket(self) -> Members:
         if any(self.objects.values()):
             raise S3Error("BucketNotEmpty")
+        self.is_deleted = True
         return {}

@@ -58,6 +58,8 @@ def _is_unsupported_by_radosgw(model: Bucket, request: Request) -> bool:
         re.match("ObjectLock|Tagging", name) for name in arguments
     ):
         return True
+    if re.search("ObjectSize|NewerNoncurrentVersions", str(arguments.get("LifecycleConfiguration"))):
+        return True
     names = list(arguments.get("Metadata", {}))
     if request.operation == "copy_object":
         names += [

@@ -14,6 +14,7 @@ from uuid import uuid4
 
 import psutil
 
+from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.radosgw import Gateway
 from tests.acceptance.s3_model.client import BucketClient
 from tests.acceptance.s3_model.store_limits import RADOSGW, SEAWEEDFS
@@ -32,6 +33,8 @@ class Target:
     """Has the store apply the rules of the current history now, and returns when it is done."""
     age_bucket: Callable[[str, int], None]
     """Makes everything in a bucket at least this many days older, as the store's lifecycle rules count them."""
+    list_records: Callable[[], set[str]]
+    """Returns the names of the storage service's own records in the store."""
 
 
 def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> Target:
@@ -44,10 +47,20 @@ def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> 
     default_key = s3.put_object(Bucket=bucket, Key="first", Body=b"")["SSEKMSKeyId"]
     kms_keys = tuple(service.create_client().create_key()["KeyMetadata"]["Arn"] for _ in range(2))
     client = BucketClient(s3)
+    list_records = partial(create_backend(service, gateway).list_records, "")
     if gateway is not None:
-        return Target(RADOSGW, client, default_key, kms_keys, gateway.apply_lifecycle_rules, gateway.age_bucket)
+        return Target(
+            RADOSGW, client, default_key, kms_keys, gateway.apply_lifecycle_rules, gateway.age_bucket, list_records
+        )
     apply_rules, age_bucket = partial(run_embedded_maintenance, service), partial(age_embedded_bucket, service)
-    return Target(SEAWEEDFS, client, default_key, kms_keys, apply_rules, age_bucket)
+    return Target(SEAWEEDFS, client, default_key, kms_keys, apply_rules, age_bucket, list_records)
+
+
+def create_backend(service: Service, gateway: Gateway | None) -> Backend:
+    if gateway is not None:
+        return Backend(gateway.url, gateway.credentials)
+    configuration = tomllib.loads((service.data / "run" / "storage.toml").read_text())
+    return Backend(configuration["object_store"], service.data / configuration["object_store_credentials"])
 
 
 def find_embedded_store(service: Service) -> psutil.Process:

@@ -119,6 +119,12 @@ def find_expiration_rule_ids(document: bytes) -> list[str]:
     ]
 
 
+def find_size_and_version_limits(document: bytes) -> list[str]:
+    """Return the names of the elements that limit a rule by the size of objects or by the number of newer versions."""
+    names = (*_SIZE_FILTER_ELEMENTS, "NewerNoncurrentVersions")
+    return [name for name in map(get_local_name, parse_document(document).iter()) if name in names]
+
+
 def _list_enabled_rules(document: bytes) -> list[Element]:
     rules = parse_document(document).iterfind("{*}Rule") if document else ()
     return [rule for rule in rules if rule.findtext("{*}Status") != "Disabled"]

@@ -30,6 +30,10 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
 from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.bucket_records import BucketRecordStore
+from keystead.services.storage.ceph_lifecycle import (
+    check_rules_can_be_applied,
+    check_versioning_can_be_suspended,
+)
 from keystead.services.storage.cors_rules import delete_cors_record
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.lifecycle_tags import correct_reported_rules, put_lifecycle_rules
@@ -48,10 +52,6 @@ from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_resp
 from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_listings import iter_object_listing_pages
 from keystead.services.storage.stored_objects import Replaced, build_object_path, retry_on_conflict
-from keystead.services.storage.suspended_expiration import (
-    check_rules_against_versioning_state,
-    check_versioning_can_be_suspended,
-)
 from keystead.services.storage.upload_records import delete_upload_records, list_hashed_upload_ids
 
 _MAX_BUCKETS_PER_PAGE: Final = 10_000
@@ -253,7 +253,7 @@ class BucketHandler:
             f"{name}={quote_name(value)}" if value else name for name, value in request.parsed.parameters.items()
         )
         if body and request.parsed.operation.name == _PUT_LIFECYCLE_OPERATION:
-            await check_rules_against_versioning_state(self._store, request.parsed.target.bucket, body)
+            await check_rules_can_be_applied(self._store, request.parsed.target.bucket, body)
             await put_lifecycle_rules(
                 self._store, self._amendments, request.parsed.target.bucket, translate_rules_for_object_store(body)
             )

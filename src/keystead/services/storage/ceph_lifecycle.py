@@ -1,9 +1,10 @@
-"""Keeps a Ceph bucket from having both suspended versioning and a lifecycle rule that expires current versions.
+"""Rejects the lifecycle rules that Ceph would apply wrongly.
 
-Ceph hides an expired version ``null`` from GetObject in such a bucket, but keeps it stored and listed.
+Ceph drops a limit on sizes or on the number of versions from a rule, which then deletes more than it should. While
+versioning is suspended, it hides an expired version ``null`` from GetObject, but keeps it stored and listed.
 """
 
-from keystead.core.objects.lifecycle import find_expiration_rule_ids
+from keystead.core.objects.lifecycle import find_expiration_rule_ids, find_size_and_version_limits
 from keystead.errors import ServiceError
 from keystead.services.storage.lifecycle_tags import read_lifecycle_rules
 from keystead.services.storage.object_store import ObjectStore
@@ -11,9 +12,17 @@ from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.versions import read_versioning
 
 
-async def check_rules_against_versioning_state(store: ObjectStore, bucket: str, rules: bytes) -> None:
+async def check_rules_can_be_applied(store: ObjectStore, bucket: str, rules: bytes) -> None:
     """Raise ServiceError NotImplemented if the store could not apply these lifecycle rules to the bucket."""
-    if store.product is ObjectStoreSoftware.CEPH and await read_versioning(store, bucket) == "Suspended":
+    if store.product is not ObjectStoreSoftware.CEPH:
+        return
+    if limits := find_size_and_version_limits(rules):
+        raise ServiceError(
+            "NotImplemented",
+            f"The object store (Ceph) would ignore {limits[0]}, and apply the rule to more objects than you intend. "
+            "Select objects by prefix or tag, and versions by their age.",
+        )
+    if await read_versioning(store, bucket) == "Suspended":
         _reject_rules_that_expire_objects(rules)
 
 
