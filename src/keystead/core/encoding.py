@@ -125,9 +125,8 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
     Map keys must be strings or bytes unless ``any_keys`` is set. Other key types let an attacker force hash collisions,
     so that decoding 4 MB takes minutes. A caller that sets ``any_keys`` must therefore limit the size of the input.
     """
-    source = (
-        BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
-    )  # five times slower
+    # The limited stream is five times slower, so short documents do without it.
+    source = BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
     try:
         value = cbor2.load(
             source,

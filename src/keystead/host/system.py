@@ -160,9 +160,8 @@ class HostLog:
     def get_newest_file_number(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
         newest = next(reversed(self._sizes), 0)
-        if (
-            newest and not self._locate_file(newest).exists()
-        ):  # another process has removed it, and perhaps begun others
+        # Another process may have removed the file, and begun others.
+        if newest and not self._locate_file(newest).exists():
             self._scan_files()
             newest = next(reversed(self._sizes), 0)
         while self._locate_file(newest + 1).exists():  # another process has begun it

@@ -181,10 +181,11 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
     ) -> list[KeyRecord]:
         """Return a page of an owner's KMIP objects, ordered by key ID; raises RecordError for a malformed row."""
+        # "~" sorts after every key ID.
         bounds = (
             format_owner_index_entry(owner, after),
             format_owner_index_entry(owner, "~"),
-        )  # "~" sorts after every key ID
+        )
         rows = await self._database.fetch(SELECT_KMIP_OBJECTS_PAGE, (account, region, *bounds, limit))
         return [_build_record_with_attachment(head, KMIP_ATTRIBUTES_ATTACHMENT, content) for head, content in rows]
 

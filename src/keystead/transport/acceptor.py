@@ -139,9 +139,8 @@ class Acceptor:
         elif connection.fileno() <= self._highest_safe_descriptor or self._has_enough_free_file_descriptors(connection):
             self._serve(connection)
         elif self._close_idle():
-            self._loop.call_soon(
-                self._move_to_lower_descriptor_and_serve, connection
-            )  # after the other one has released its descriptor
+            # Wait until the closed connection has released its descriptor.
+            self._loop.call_soon(self._move_to_lower_descriptor_and_serve, connection)
         else:
             connection.close()
 

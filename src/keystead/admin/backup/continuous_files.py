@@ -110,9 +110,8 @@ def trim_journal(repository: Path) -> None:
     The entries are large, and contain old records of keys that have since been shredded or suspended.
     """
     with closing(sqlite3.connect(repository, isolation_level=None)) as connection:
-        if (
-            connection.execute(_JOURNAL_TABLE_EXISTS_SQL).fetchone() is None
-        ):  # a backup before the first start of this version
+        # A backup that is taken before the first start after an upgrade may have no journal.
+        if connection.execute(_JOURNAL_TABLE_EXISTS_SQL).fetchone() is None:
             return
         connection.execute("PRAGMA secure_delete = ON")
         connection.execute(_DELETE_OLD_JOURNAL_ENTRIES_SQL)

@@ -90,9 +90,8 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     if not (builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE).exists():
         _create_server_files(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
         database_users.discard_certificates()
-        (prepared / service_names.DATABASE_AGENT_SERVICE).rename(
-            builtin_database.STATE_DIRECTORY
-        )  # systemd gives it to the unit's user
+        # No change of owner is needed: systemd gives the directory to the unit's user.
+        (prepared / service_names.DATABASE_AGENT_SERVICE).rename(builtin_database.STATE_DIRECTORY)
         fsync_directory(builtin_database.STATE_DIRECTORY.parent)
     elif not prepared.exists():
         raise ForbiddenError(

@@ -145,9 +145,8 @@ def _install_new_units() -> dict[str, str]:
     """Install the units of this version, and save the previous ones until the next upgrade."""
     previous, new = _read_installed_units(), systemd_units.render_units()
     if _find_program(previous) != _find_program(new):
-        unfinished = PREVIOUS_UNITS_DIRECTORY.with_name(
-            f"{PREVIOUS_UNITS_DIRECTORY.name}.new"
-        )  # a partial copy would not allow a rollback
+        # Write under another name first, because a partial copy would not allow a rollback.
+        unfinished = PREVIOUS_UNITS_DIRECTORY.with_name(f"{PREVIOUS_UNITS_DIRECTORY.name}.new")
         for directory in (unfinished, PREVIOUS_UNITS_DIRECTORY):
             shutil.rmtree(directory, ignore_errors=True)
         for name, text in previous.items():

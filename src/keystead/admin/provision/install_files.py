@@ -67,9 +67,8 @@ def install_state_files(
     for name in (*modules, *map(service_names.format_device_service_name, modules), *STATE_DIRECTORIES):
         directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
         shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.KEY_REPOSITORY_OWNERSHIP}
-        is_volume = (
-            name == service_names.EVENT_READER_SERVICE and prepend_root_directory(root, directory.path).is_dir()
-        )  # empty, and still owned by root
+        # A new volume is empty, and still owned by root.
+        is_volume = name == service_names.EVENT_READER_SERVICE and prepend_root_directory(root, directory.path).is_dir()
         if shared or is_volume or (incoming / name).is_dir():
             with open_directories.open_or_create_directory(prepend_root_directory(root, directory.path)) as target:
                 _move_tree(incoming / name, target, directory, accounts.look_up_ids(directory.user, directory.group))

@@ -406,10 +406,11 @@ def _prepare_hsm_devices(
     """
     devices = {}
     for name in modules:
+        # An interrupted command may have moved the module's directory already.
         directories = (
             incoming / name,
             options.state_directory / name,
-        )  # an interrupted command may have moved it already
+        )
         for file in (
             directory / service_names.HSM_CONFIG_FILE
             for directory in directories

@@ -46,10 +46,11 @@ def install_object_store_credentials(store: ObjectStoreAccess, incoming: Path, s
 
     Raises ForbiddenError if the domain was created without a storage service.
     """
+    # An interrupted command may have moved the service's directory already.
     directories = (
         incoming / service_names.STORAGE_SERVICE,
         state / service_names.STORAGE_SERVICE,
-    )  # an interrupted command may have moved it
+    )
     if not any((directory / service_names.OPERATOR_KEY_FILE).exists() for directory in directories):
         raise ForbiddenError(
             "the existing domain in this data directory was created without a storage service",

@@ -589,9 +589,8 @@ def _print_status(report: StatusReport, data: Path) -> None:
     troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble]
     console.print(f"modules    {len(report.modules)}, {len(report.modules) - len(troubled)} of them live")
     disconnected_prefixes = tuple(f"{entry.name}-module-" for entry in report.hosts if not entry.connected)
-    troubled = [
-        entry for entry in troubled if not entry.name.startswith(disconnected_prefixes)
-    ]  # their host is the problem
+    # The modules of a disconnected host are not listed, because the host is the problem.
+    troubled = [entry for entry in troubled if not entry.name.startswith(disconnected_prefixes)]
     if not troubled:
         _print_advice(report)
         return

@@ -133,9 +133,8 @@ def build_components_for_region(
     )
     raw_database = open_database(configuration.repository)
     database = measured.MeasuredDatabase(raw_database, region)
-    max_standby_seconds = (
-        configuration.standby_seconds - CACHE_TTL_SECONDS
-    )  # the last record read stays cached for that much longer
+    # A record from a standby stays in the cache after it was read, which counts towards the limit.
+    max_standby_seconds = configuration.standby_seconds - CACHE_TTL_SECONDS
     standbys = open_standbys(configuration.repository, raw_database, database, clock, max_standby_seconds)
     request_queries = database if standbys is None else standbys.emergency_queries
     request_reader = key_reader.SqlKeyReader(request_queries)

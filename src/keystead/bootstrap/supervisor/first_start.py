@@ -237,9 +237,8 @@ async def run_first_start(
             if service.enabled_by
         },
         service_names.STORAGE_SERVICE: not plan.lists_storage,
-        service_names.IDENTITY_SERVICE: not (
-            plan.lists_identity and location.is_initial_region
-        ),  # it serves all regions, like users and roles
+        # One identity service serves all regions, as users and roles do.
+        service_names.IDENTITY_SERVICE: not (plan.lists_identity and location.is_initial_region),
     }
     people = plan.operators or {
         service_names.FIRST_HUMAN_OPERATOR_NAME: str(

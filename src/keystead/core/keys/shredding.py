@@ -85,9 +85,8 @@ def compute_shredding_progress(
 
     Raises RecordError if the key's record refers to a domain key that this domain never had.
     """
-    related = (
-        None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
-    )  # each region imports the material itself
+    # Imported material is never sent to other regions: each imports it itself.
+    related = None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
     sent_until = related.sent_until if related else None
     unacknowledged_region = get_region_to_notify_of_deleted_replica(metadata) if related else None
     awaited, given_up = (None, unacknowledged_region) if sent_until else (unacknowledged_region, None)

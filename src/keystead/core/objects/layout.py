@@ -79,9 +79,8 @@ def compute_plaintext_size(stored: int) -> int | None:
     Returns None if no plaintext encrypts to exactly ``stored`` bytes.
     """
     size = stored - _compute_overhead(0)
-    for _ in range(
-        _MAX_STEPS_TO_COMPUTE_PLAINTEXT_SIZE
-    ):  # the overhead is a four-thousandth of the size, so this converges quickly
+    # The overhead is a four-thousandth of the size, so this converges quickly.
+    for _ in range(_MAX_STEPS_TO_COMPUTE_PLAINTEXT_SIZE):
         if size < 0:
             return None
         closer = stored - _compute_overhead(size)

@@ -56,9 +56,8 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
                     else {}
                 )
             case number:
-                held = (
-                    number if number in tokens else PENDING_KEY_VERSION_NUMBER
-                )  # still pending here, but in use in another region
+                # A version can still be pending here while another region uses it.
+                held = number if number in tokens else PENDING_KEY_VERSION_NUMBER
                 return {held: tokens[held]} if held in tokens else {}
 
 

@@ -764,9 +764,8 @@ _OPERATION_DEFINITIONS: Final = (
         conditions=conditions.get_replicate_key_conditions,
         handler=replication.start_key_replication,
         effect="change",
-        states=states.allow_only_in_states(
-            "Enabled", "Creating"
-        ),  # only replicas are ever being created; the handler rejects them
+        # Only replicas are ever being created; the handler rejects them.
+        states=states.allow_only_in_states("Enabled", "Creating"),
         rate=5.0,
         named_principals=policies.find_named_principals,
         other_region=CrossRegionStep(

@@ -66,9 +66,8 @@ class AttestationDocument(msgspec.Struct, frozen=True):
 
 def parse_attestation_document(document: bytes) -> AttestationDocument:
     """Parse a document; raises FormatError if it is malformed, or has no public key or no PCRs."""
-    if (
-        len(document) > MAX_DOCUMENT_BYTES
-    ):  # denial of service: parsing a larger document could block the module for 0.1 s
+    # Denial of service: parsing a larger document could block the module for 0.1 s.
+    if len(document) > MAX_DOCUMENT_BYTES:
         raise FormatError(f"the attestation document is longer than {MAX_DOCUMENT_BYTES} bytes")
     parts = load_cbor(document, _DOCUMENT_NAME_IN_ERRORS)
     if not isinstance(parts, list) or len(parts) != _COSE_SIGN1_ITEM_COUNT:

@@ -379,9 +379,8 @@ def _update_replica_from_primary(
     fields |= {"rotation_period": remote.rotation_period, "rotation_due": remote.rotation_due}
     if takes_over:  # a replica is chosen only if it has all versions
         return KeyTransaction((build_next_state(vault, key, **fields),))
-    if shared.lacks_latest_key_versions(
-        remote.versions, metadata.versions
-    ):  # the primary was rolled back, and has to be replaced
+    # The primary was rolled back, and has to be replaced.
+    if shared.lacks_latest_key_versions(remote.versions, metadata.versions):
         return None
     tokens, removed, versions = synchronize_versions(vault, key, remote, material)
     return KeyTransaction((build_next_state(vault, key, tokens=tokens, removed=removed, **fields, **versions),))

@@ -52,9 +52,8 @@ def build_configurations(
     """Return the configuration of each service, and of the link service that connects its pod to the others."""
     modules = tuple(settings.modules)
     by_name = production.build_configurations(settings)
-    by_name |= dict.fromkeys(
-        authentication, by_name[service_names.AUTHENTICATION_SERVICE]
-    )  # each pod has the same files and sockets
+    # Each pod has the same files and sockets.
+    by_name |= dict.fromkeys(authentication, by_name[service_names.AUTHENTICATION_SERVICE])
     for service in list_pod_services(modules, settings, authentication):
         others = [entry for entry in authentication if entry != service]
         by_name[service] = _adapt_to_pods(

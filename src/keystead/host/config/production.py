@@ -293,9 +293,8 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         choices, [region], database_url, paths, key_stores
     )
     by_name[service_names.FRONT_END_SERVICE] = service_table.configure_front_end(choices, [region], paths)
-    agent = (
-        [service_names.DATABASE_AGENT_SERVICE] if choices.has_own_database else []
-    )  # its configuration is written earlier
+    # The agent's configuration is written earlier.
+    agent = [service_names.DATABASE_AGENT_SERVICE] if choices.has_own_database else []
     if choices.name:
         offered = (
             *choices.modules,

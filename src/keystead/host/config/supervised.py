@@ -43,9 +43,8 @@ _PATHS_USED_BY_UP_COMMAND: Final = service_table.LayoutPaths(
     audit_socket_pattern=RUN_DIRECTORY / f"*.{service_names.AUDIT_ARCHIVER_SERVICE}",
     archiver_key=Path(f"{service_names.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE)}.pub"),
     certificate=lambda service: Path(service) / service_table.TLS_CERTIFICATE_FILE,
-    storage_key=service_names.locate_operator_key(
-        service_names.FRONT_END_SERVICE
-    ),  # older domains list no separate key for it
+    # Older domains list no separate key for the storage service.
+    storage_key=service_names.locate_operator_key(service_names.FRONT_END_SERVICE),
     object_store_credentials=OBJECT_STORE_KEY_FILE,
     partners=str(_TRUSTED_REGIONS_FILE),
 )

@@ -197,9 +197,8 @@ class Authenticator:
         if mac_key is None:
             return MODULES_UNREACHABLE_ERROR
         signature = b""
-        if (
-            credential.public and claim.target is not None
-        ):  # only KMS requests, which modules verify, need the signature
+        # Only KMS requests, which modules verify, need the signature.
+        if credential.public and claim.target is not None:
             signature = CLIENT_SIGNATURE_CODEC.encode(extract_client_signature(claim, credential.public))
         request_id = self._request_ids.generate()
         proof = mac_key.prover.issue_proof(

@@ -230,9 +230,8 @@ class IdentityRequestHandler:
             raise
         except ServiceError as error:
             code = rendering.translate_error_code(error.code)
-            if request_context.caller is not None and (
-                operation.mutates or code == _ACCESS_DENIED_CODE
-            ):  # anonymous ones could fill a disk
+            # Anonymous requests are not recorded, because they could fill a disk.
+            if request_context.caller is not None and (operation.mutates or code == _ACCESS_DENIED_CODE):
                 await self._record_failed_request(replace(event, code=code), request_context.caller)
             raise
         if result.session is not None:

@@ -62,9 +62,8 @@ async def obtain_identity_store(
                 received = await client.fetch_identity_store_if_newer(0, b"")
                 if received is None or received.key is None:
                     raise PeerUnavailable("no host has shared its identity store yet")
-                open_store(
-                    received.sealed, received.key, StoreCodec()
-                )  # once on disk, a bad one would fail every start
+                # Once on disk, a store that does not open would fail every start.
+                open_store(received.sealed, received.key, StoreCodec())
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))
             else:

@@ -285,9 +285,10 @@ class Agent:
             may_bootstrap=not self._other_hosts,
             is_fenced=self._takeover.is_fenced,
         )
+        # Patroni reads YAML, of which JSON is a subset.
         if _write_if_changed(
             self._disk, files.PATRONI_CONFIG_FILE, msgspec.json.format(msgspec.json.encode(configuration))
-        ):  # JSON is YAML
+        ):
             self._is_reloaded = False
             for former in {path.name for path in self._folders.own.glob("servers-*.pem")} - {name}:
                 self._disk.remove(former)

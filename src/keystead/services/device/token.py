@@ -178,9 +178,8 @@ class Pkcs11Token:
             except TRANSIENT_ERRORS:
                 raise
             except exceptions.PKCS11Error as error:
-                session.generate_random(
-                    ROOT_SECRET_BITS
-                )  # raises if the session is at fault rather than the wrapped key
+                # This raises if the session is at fault rather than the wrapped key.
+                session.generate_random(ROOT_SECRET_BITS)
                 raise SealError(f"the device does not unwrap the key: {type(error).__name__}") from None
 
         return self._run(unwrap)

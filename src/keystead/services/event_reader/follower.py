@@ -91,10 +91,11 @@ class TrailFollower:
         elif content := response.content[len(overlap) :]:
             self._index_blocks(response, self._incomplete_block + content)
         elif position.part < response.newest:
+            # Skip the rest of the part, which a crash left partially written.
             self._position, self._incomplete_block = (
                 TrailPosition(position.part + 1, 0, position.digest),
                 b"",
-            )  # a crash left the rest partially written
+            )
         else:
             return False
         return True

@@ -120,9 +120,8 @@ async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, sta
         marker = f"{build_object_path(name)}{SEAWEEDFS_VERSIONS_SUFFIX}/v_{NULL_VERSION}"
         require_success(*await store.read("DELETE", marker, _NULL_VERSION_QUERY_STRING))
     if stack.versions:
-        await store.read(
-            "HEAD", build_object_path(name)
-        )  # until the object is read, listings show no version as the latest
+        # Until the object is read, listings show no version as the latest.
+        await store.read("HEAD", build_object_path(name))
 
 
 async def is_conditional_put_reliable(store: ObjectStore, name: ObjectName) -> bool:

@@ -150,9 +150,8 @@ class ObjectStore:
             request_headers["content-length"] = str(len(body))  # type: ignore[arg-type]
         payload = sha256(body).hex() if isinstance(body, bytes) else UNSIGNED_PAYLOAD
         if "if-match" in request_headers and method not in _READ_METHODS:
-            request_headers["if-match"] = request_headers["if-match"].replace(
-                '"', ""
-            )  # some versions of Ceph reject the quotes
+            # Some versions of Ceph reject the quotes.
+            request_headers["if-match"] = request_headers["if-match"].replace('"', "")
         signed = self._signer.sign_headers(
             method, path.encode(), query.encode(), request_headers, self.clock.now(), payload
         )

@@ -199,9 +199,8 @@ class ObjectStoreListing:
         """
         kind = self._kind
         query = f"{kind.query}&{kind.page_size_parameter}={MAX_PAGE_SIZE}&prefix={quote_name(prefix)}"
-        if (
-            kind is LIST_MULTIPART_UPLOADS_API or name >= prefix
-        ):  # SeaweedFS finds no versions after a marker below the prefix
+        # SeaweedFS finds no versions after a marker below the prefix.
+        if kind is LIST_MULTIPART_UPLOADS_API or name >= prefix:
             query += f"&{kind.marker_parameter}={quote_name(name)}" if name else ""
             query += f"&{kind.id_marker_parameter}={quote_name(identifier)}" if identifier else ""
         response, body = await self._store.read("GET", self._bucket, query)

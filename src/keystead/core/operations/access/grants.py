@@ -168,9 +168,8 @@ def retire_grant(
     grants = load_grants(context, key)
     access = ActionOnResource("kms:RetireGrant", key.metadata.arn, key)
     if key.metadata.account != context.account and all(grant.grant_id != grant_id for grant in grants):
-        raise build_unknown_resource_error(
-            context.claims.principal, access.action
-        )  # the same as for a key that does not exist
+        # Another account must not learn that the key exists.
+        raise build_unknown_resource_error(context.claims.principal, access.action)
     grant = _find_grant(grants, grant_id or "")
     context.authorizer.authorize_grant_retirement(context, access, to_policy_grant(grant), grant.issuer)
     return _remove_grant(context, key, grants, grant)

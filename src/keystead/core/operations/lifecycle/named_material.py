@@ -99,9 +99,8 @@ def create_key_or_add_version(
         change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
         if request.policy is not None:
             _reject_key_with_different_policy(context, keys[0], request.policy, alias)
-        if request.key_material_id in get_name_and_id_of_material(
-            metadata.newest_version
-        ):  # a retry after a lost response
+        # This is a retry after a lost response.
+        if request.key_material_id in get_name_and_id_of_material(metadata.newest_version):
             return OperationResult(_build_create_response(metadata))
         if request.key_material_id and _has_key_version_with_name_or_id(metadata, request.key_material_id):
             raise _build_outdated_material_error(metadata, request.key_material_id)

@@ -200,9 +200,8 @@ def reencrypt(
     """Decrypt with one key and encrypt with another. The plaintext does not leave the module."""
     source, destination = keys
     reject_alias_to_less_protected_key(context, source, destination, request.destination_key_id)
-    _decode_blob_for_key(
-        source, get_reencrypt_source_parameters(request)
-    )  # AWS KMS reports a wrong source key before a wrong destination
+    # AWS KMS reports a wrong source key before a wrong destination.
+    _decode_blob_for_key(source, get_reencrypt_source_parameters(request))
     algorithm = request.destination_encryption_algorithm or SYMMETRIC_DEFAULT
     check_key_usage_and_algorithm(destination.metadata, "ReEncrypt", algorithm)
     seal = _make_encryptor(context, destination, algorithm, request.destination_encryption_context)

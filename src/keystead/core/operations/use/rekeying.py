@@ -60,10 +60,9 @@ def identify_keys_needed_by_rekey(
 ) -> LookupOfOptionalKeys:
     """Identify the source key of a ReKey request, and its destination key, which may not exist yet."""
     old = _identify_source_key(request, request.old_key_id, account, region)
+    # Source and destination may be the same key.
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
-    return LookupOfOptionalKeys(
-        tuple([KeyLookup(reference, "all") for reference in named])
-    )  # both may name the same key
+    return LookupOfOptionalKeys(tuple([KeyLookup(reference, "all") for reference in named]))
 
 
 def rekey(

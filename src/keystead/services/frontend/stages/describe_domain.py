@@ -55,10 +55,11 @@ class DescribeDomainStage:
         return ExecutedRequest(replace(executed.outcome, body=encode_response_body(await self._describe_domain())))
 
     async def _describe_domain(self) -> extension.DescribeDomainResponse:
+        # These come first, because they can take a second.
         rotation, reachable = (
             await self._describe_rotation(),
             await self._modules(),
-        )  # first, because these can take a second
+        )
         state, progress = self._domain.state, self._progress
         backup = await progress.read_last_backup()
         test = None if backup is None else await progress.read_last_backup_test()
