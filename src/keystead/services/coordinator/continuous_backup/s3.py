@@ -1,7 +1,10 @@
 """A backup target in a bucket of Amazon S3, or of a storage system that speaks its protocol."""
 
+import math
+import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import IO, Any, Final
 
 import boto3
@@ -12,6 +15,10 @@ from keystead.errors import PeerUnavailable
 from keystead.services.coordinator.continuous_backup.state_files import S3Settings
 from keystead.services.coordinator.continuous_backup.targets import DOWNLOAD_PIECE_BYTES
 
+MAX_SINGLE_UPLOAD_BYTES: Final = 1024 * 1024 * 1024
+"""Well below the 5 GB that Amazon S3 accepts in one request."""
+MIN_PART_BYTES: Final = 16 * 1024 * 1024
+_MAX_PARTS: Final = 10_000
 _S3_CLIENT_CONFIG: Final = Config(
     connect_timeout=5,
     read_timeout=20,
@@ -74,8 +81,29 @@ class BucketTarget:
         self._put(name, content)
 
     def upload(self, name: str, file: IO[bytes]) -> None:
-        """Store a new object from a file."""
-        self._put(name, file)
+        """Store a new object from a file, in several parts if it is large."""
+        size = file.seek(0, os.SEEK_END)
+        file.seek(0)
+        if size <= MAX_SINGLE_UPLOAD_BYTES:
+            self._put(name, file)
+        else:
+            self._upload_in_parts(name, file, max(MIN_PART_BYTES, math.ceil(size / _MAX_PARTS)))
+
+    def _upload_in_parts(self, name: str, file: IO[bytes], part_bytes: int) -> None:
+        upload = {"Bucket": self._bucket, "Key": self._prefix + name}
+        with _convert_errors():
+            upload["UploadId"] = self._client.create_multipart_upload(**upload)["UploadId"]
+        try:
+            with _convert_errors():
+                parts = []
+                for number, content in enumerate(iter(partial(file.read, part_bytes), b""), 1):
+                    response = self._client.upload_part(**upload, PartNumber=number, Body=content)
+                    parts.append({"PartNumber": number, "ETag": response["ETag"]})
+                self._client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, IfNoneMatch="*")
+        except (OSError, PeerUnavailable):
+            with suppress(PeerUnavailable), _convert_errors():  # the first error says more
+                self._client.abort_multipart_upload(**upload)
+            raise
 
     def list_children(self) -> list[str]:
         """Return the names of the objects and of the common prefixes."""

@@ -1,11 +1,13 @@
 """Stores backup segments in a directory or bucket, and reads back only those that are authentic."""
 
 import errno
+import io
 import os
 import re
 import shutil
 import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple, Protocol
@@ -17,6 +19,8 @@ from keystead.primitives.digest import sha256
 
 DOWNLOAD_PIECE_BYTES: Final = 1024 * 1024
 _UPLOAD_FILE: Final = "upload.new"
+_UNSUPPORTED_ERRORS: Final = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT, errno.EXDEV})
+"""How a system reports that it lacks ``O_TMPFILE`` or ``/proc``."""
 _READ_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _SEGMENT_NAME_PATTERN: Final = re.compile(r"([0-9]{16})\.segment")
 
@@ -76,7 +80,8 @@ class DirectoryTarget:
     def create(self, name: str, content: bytes) -> None:
         """Store a new file durably; fails if the name is taken."""
         self._require_unused_name(name)
-        self._disk.write(name, content)
+        if not self._store_without_renaming(name, io.BytesIO(content)):
+            self._disk.write(name, content)
 
     def list_children(self) -> list[str]:
         """Return the names of the files and directories."""
@@ -85,18 +90,44 @@ class DirectoryTarget:
     def upload(self, name: str, file: IO[bytes]) -> None:
         """Store a new file durably, and completely or not at all; fails if the name is taken."""
         self._require_unused_name(name)
+        if not self._store_without_renaming(name, file):
+            file.seek(0)
+            self._store_by_renaming(name, file)
+
+    def _store_without_renaming(self, name: str, file: IO[bytes]) -> bool:
+        """Write a file without a name, and then link it, because an append-only directory forbids renaming.
+
+        Returns False if the file system cannot do that, like NFS.
+        """
+        with self._open_and_sync_directory() as directory_fd:
+            try:
+                descriptor = os.open(".", os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=directory_fd)
+                with os.fdopen(descriptor, "wb") as copy:
+                    _copy_durably(file, copy)
+                    os.link(f"/proc/self/fd/{descriptor}", name, dst_dir_fd=directory_fd)
+                    os.fsync(descriptor)
+            except OSError as error:
+                if error.errno not in _UNSUPPORTED_ERRORS:
+                    raise
+                return False
+        return True
+
+    def _store_by_renaming(self, name: str, file: IO[bytes]) -> None:
         temporary = self._directory / _UPLOAD_FILE
         temporary.unlink(missing_ok=True)  # left by a killed process
         try:
             with open(temporary, "xb", opener=partial(os.open, mode=0o600)) as copy:
-                shutil.copyfileobj(file, copy, DOWNLOAD_PIECE_BYTES)
-                copy.flush()
-                os.fsync(copy.fileno())
-            temporary.rename(self._directory / name)
+                _copy_durably(file, copy)
+            with self._open_and_sync_directory():
+                temporary.rename(self._directory / name)
         finally:
             temporary.unlink(missing_ok=True)
+
+    @contextmanager
+    def _open_and_sync_directory(self) -> Iterator[int]:
         descriptor = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
+            yield descriptor
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
@@ -114,6 +145,12 @@ class DirectoryTarget:
     def _require_unused_name(self, name: str) -> None:
         if self.exists(name):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._directory / name))
+
+
+def _copy_durably(source: IO[bytes], destination: IO[bytes]) -> None:
+    shutil.copyfileobj(source, destination, DOWNLOAD_PIECE_BYTES)
+    destination.flush()
+    os.fsync(destination.fileno())
 
 
 class StoredSegment(NamedTuple):
