@@ -1,6 +1,9 @@
 """Automatic backups with real processes: the target and the recovery key are all that a new host needs."""
 
+import io
 import json
+import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -13,16 +16,23 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from keystead.admin.backup import from_target, progress
+from keystead.admin.backup.continuous import read_s3_settings
 from keystead.admin.backup.proof import prove_backup
+from keystead.bootstrap.runtime.continuous_backup import open_target
+from keystead.cli.app import run_cli
 from keystead.core.backup_catalog import Proof
 from keystead.core.protocols.coordination import RotationAction
+from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
+from keystead.services.coordinator.continuous_backup import s3
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (
     REPOSITORY,
     Service,
     call_extension_operation,
+    get_postgresql_server,
     modify_repository,
     only_sqlite,
     query_repository,
@@ -200,6 +210,18 @@ def test_renaming_an_old_backup_does_not_make_it_the_newest(lost: LostHost) -> N
     assert newest.name in json.loads(run(*lost.drill(), "--json"))["backup"]
 
 
+@pytest.mark.parametrize("command", ["drill", "restore"])
+def test_each_long_step_shows_its_progress(lost: LostHost, tmp_path: Path, command: str, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(progress, "PROGRESS_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(from_target, "disable_memory_dumps", lambda: None)  # this is the test's own process
+    arguments = lost.drill() if command == "drill" else lost.restore(tmp_path / "new")
+    assert run_cli([*map(str, arguments), "--json"]) == ExitStatus.DONE
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["proof"] == "proved"
+    for step in ("found 2 backups", "decrypted 0 MB", "applied 1 of", "opened 4 of 4 keys"):
+        assert step in printed.err
+
+
 def test_another_key_restores_nothing(lost: LostHost, tmp_path: Path) -> None:
     run("backup", "keygen", "--recovery-key", tmp_path / "other.key", "--output", tmp_path / "keys")
     other = lost._replace(key=tmp_path / "other.key")
@@ -351,7 +373,11 @@ def test_a_job_writes_encrypted_backups_without_the_coordinator(host: Service, t
     assert (
         json.loads(run("backup", "drill", "--from", target, "--recovery-key", key, "--json"))["backup"] == newest.name
     )
-    run("restore", "--from", newest, "--recovery-key", key, "--data", tmp_path / "new")
+    restored = run_keystead_command(
+        *map(str, ("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new"))
+    )
+    assert "backup setup" not in restored.stderr, "containers cannot run that command"
+    run("restore", "--from", newest, "--recovery-key", key, "--dry-run")
     with running_keystead(tmp_path / "new") as service:
         require_decrypted(service, ciphertexts)
 
@@ -398,3 +424,99 @@ def test_a_reverted_host_takes_no_backup_that_would_hide_the_newer_data(tmp_path
         set_up(service)
         ciphertexts.append(create_ciphertext(service))
     assert json.loads(run("backup", "drill", "--from", target, "--recovery-key", key, "--json"))["opened_keys"] == 2
+
+
+@pytest.mark.soak
+def test_a_restore_never_prefers_a_test_copy_to_the_original(tmp_path: Path) -> None:
+    data, copy = tmp_path / "data", tmp_path / "copy"
+    with running_keystead(data) as service:
+        target, key = set_up(service)
+    source = ("--from", target, "--recovery-key", key)
+    # While the original is stopped, nothing tells a test from a real restore.
+    run("restore", *source, "--data", copy)
+    with running_keystead(copy) as service:
+        set_up(service)
+        create_ciphertext(service)
+    with running_keystead(data) as service:
+        ciphertexts = [create_ciphertext(service), create_ciphertext(service)]
+    refusal = fail(ExitStatus.USAGE, "restore", *source, "--data", tmp_path / "new")
+    (stream_id,) = re.findall(r"--backup: (\w+) for the original", refusal)
+    with running_keystead(copy):
+        run("backup", "continuous", "--off", "--data", copy)
+        refusal = fail(ExitStatus.REFUSED, "backup", "setup", "--to", target, "--recovery-key", key, "--data", copy)
+        assert "for a test copy" in refusal
+    run("restore", *source, "--backup", stream_id, "--data", tmp_path / "new")
+    with running_keystead(tmp_path / "new") as service:
+        require_decrypted(service, ciphertexts)
+        set_up(service)
+        create_ciphertext(service)
+    assert json.loads(run("backup", "drill", *source, "--json"))["opened_keys"] == 3
+
+
+@pytest.mark.soak
+def test_a_host_on_postgresql_is_restored_without_its_database(tmp_path: Path) -> None:
+    server = get_postgresql_server()
+    data = tmp_path / "data"
+    with running_keystead(data, environment={"KEYSTEAD_DATABASE": server.format_url(server.create_database())}) as host:
+        ciphertexts = [create_ciphertext(host)]
+        target, key = set_up(host)
+        assert "proved" in run("backup", "drill", "--recovery-key", key, "--data", data)
+        ciphertexts.append(create_ciphertext(host))
+    modify_repository(data, ("DELETE FROM key_tokens", ()))
+    assert json.loads(run("backup", "drill", "--recovery-key", key, "--data", data, "--json"))["opened_keys"] == 2
+    run("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new")
+    run("repository", "move", server.format_url(server.create_database()), "--data", tmp_path / "new")
+    with running_keystead(tmp_path / "new") as service:
+        require_decrypted(service, ciphertexts)
+        set_up(service)
+        assert read_status_json(service.data)["problems"] == []
+
+
+def require_working_without_deletions(host: Service, target: object, *options: object) -> None:
+    """Take backups that would expire at once, and restore from them."""
+    ciphertexts = [create_ciphertext(host)]
+    for _ in range(2):
+        run("backup", "now", "--data", host.data)
+    wait_until(lambda: any("expired backups stay" in text for text in read_status_json(host.data)["warnings"]))
+    wait_until(lambda: read_report(host.data)["restorable"])
+    assert read_status_json(host.data)["problems"] == []
+    assert len(json.loads(run("backup", "list", "--json", "--data", host.data))) == 3
+    ciphertexts.append(create_ciphertext(host))
+    host.stop()
+    run("restore", "--from", target, *options, "--data", host.data.with_name("new"))
+    with running_keystead(host.data.with_name("new")) as service:
+        require_decrypted(service, ciphertexts)
+
+
+@pytest.mark.soak
+def test_an_append_only_directory_works(host: Service) -> None:
+    target, key = set_up(host, "--keep", "1", "--keep-days", "0")
+    subprocess.run(["chattr", "-R", "+a", target], check=True)
+    try:
+        require_working_without_deletions(host, target, "--recovery-key", key)
+    finally:
+        subprocess.run(["chattr", "-R", "-a", target], check=True)
+
+
+@pytest.mark.soak
+def test_a_bucket_that_forbids_deletion_works(host: Service, tmp_path: Path, bucket: ObjectStore) -> None:  # noqa: F811
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::backups/*"}
+    bucket.client.put_bucket_policy(
+        Bucket="backups", Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]})
+    )
+    options = ("--s3-settings", tmp_path / "s3.toml", "--recovery-key", tmp_path / "recovery.key")
+    run("backup", "setup", "--to", "s3://backups", *options, "--keep", "1", "--keep-days", "0", "--data", host.data)
+    require_working_without_deletions(host, "s3://backups", *options)
+
+
+@pytest.mark.soak
+def test_a_large_backup_is_uploaded_in_parts(tmp_path: Path, bucket: ObjectStore, monkeypatch) -> None:  # noqa: F811
+    monkeypatch.setattr(s3, "MAX_SINGLE_UPLOAD_BYTES", s3.MIN_PART_BYTES)
+    target = open_target("s3://backups", read_s3_settings(tmp_path / "s3.toml"), "stream")
+    content = os.urandom(s3.MIN_PART_BYTES + 1)
+    target.upload("large", io.BytesIO(content))
+    assert bucket.client.head_object(Bucket="backups", Key="stream/large")["ETag"].endswith('-2"')
+    with pytest.raises(PeerUnavailable, match="PreconditionFailed"):
+        target.upload("large", io.BytesIO(content[::-1]))
+    assert b"".join(target.download("large")) == content
+    assert not bucket.client.list_multipart_uploads(Bucket="backups").get("Uploads")

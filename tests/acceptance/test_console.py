@@ -5,12 +5,14 @@ import json
 import re
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from cryptography.hazmat.primitives import serialization
 from playwright.sync_api import expect
 
+from keystead.core.backup_catalog import DAY_MS
 from tests.acceptance.browser import (
     FOREIGN_HOSTNAME,
     PAGE_TIMEOUT_MS,
@@ -26,7 +28,7 @@ from tests.acceptance.console_data import (
     encode_owner_public_key,
 )
 from tests.acceptance.production_hosts import retry_until_success
-from tests.acceptance.service import call_extension_operation, run_keystead_command, running_keystead
+from tests.acceptance.service import call_extension_operation, modify_repository, run_keystead_command, running_keystead
 
 pytestmark = [
     pytest.mark.real_processes("module-2"),
@@ -479,6 +481,32 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     expect(page.get_by_role("group", name="Versions").locator("tbody tr")).to_contain_text(["2add-domain-key"])
     expect(page.get_by_text("keystead backup setup")).to_be_visible()
     assert find_accessibility_violations(page) == []
+
+
+@pytest.mark.soak
+def test_the_domain_view_gives_the_age_of_the_last_proof(tabs, tmp_path):
+    with running_keystead(tmp_path / "data") as service, run_console(service.environment, tmp_path) as server:
+        put_principal(service, "root", "*", "keystead:DescribeDomain")
+        retry_until_success(
+            lambda: call_extension_operation(service.endpoint, service.environment, "DescribeDomain", {})
+        )
+        page = tabs(server.get_sign_in_link())
+        wait_until_idle(page)
+        open_view(page, "#/domain")
+        (tmp_path / "target").mkdir()
+        setup = ("setup", "--to", f"{tmp_path}/target", "--recovery-key", f"{tmp_path}/recovery.key")
+        for arguments, shown in [
+            (("--to", str(tmp_path), "--with-root-slots"), "never proved"),
+            (setup, "last proved"),
+        ]:
+            assert run_keystead_command("backup", *arguments, "--data", str(service.data)).returncode == 0
+            page.reload()
+            expect(page.get_by_text(shown)).to_be_visible()
+        with ThreadPoolExecutor() as executor:  # Playwright occupies this thread's event loop
+            aging = ("UPDATE backups SET taken = taken - ?", (3 * DAY_MS,))
+            executor.submit(modify_repository, service.data, aging).result()
+        page.reload()
+        expect(page.get_by_text("last proved 3 days ago")).to_be_visible()
 
 
 def test_the_chart_marks_hours_with_incomplete_events(page):

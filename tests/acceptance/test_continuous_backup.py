@@ -109,7 +109,7 @@ def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path:
         assert is_access_key_known(service, alice)
 
 
-@pytest.mark.soak  # unit tests run the printed command and the final upload without processes
+@pytest.mark.soak  # unit tests check the printed command and the final upload without processes
 def test_the_printed_backup_command_is_enough_to_restore_a_lost_host(tmp_path: Path) -> None:
     data, target = tmp_path / "data", tmp_path / "changes"
     target.mkdir()
@@ -119,7 +119,6 @@ def test_the_printed_backup_command_is_enough_to_restore_a_lost_host(tmp_path: P
         ciphertext = create_ciphertext(service)
     # The clean stop ships the new key.
     shutil.rmtree(data)
-    (backup,) = tmp_path.glob("*.backup")
-    run("restore", backup, "--changes-from", target, "--data", data)
+    run("restore", "--from", target, "--recovery-key", tmp_path / "recovery.key", "--data", data)
     with running_keystead(data) as service:
         require_decrypted(service, [ciphertext])

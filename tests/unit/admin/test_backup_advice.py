@@ -2,6 +2,7 @@
 
 import asyncio
 import shlex
+import shutil
 import sqlite3
 from contextlib import closing
 from types import SimpleNamespace
@@ -12,8 +13,10 @@ from msgspec.structs import replace
 from keystead.admin.backup import advice, full_status
 from keystead.admin.backup.commands import take_backup, verify_backup
 from keystead.cli.app import run_cli
+from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.domain.state import MemberRole, RootSecretStorageKind
-from keystead.host.system import HostClock
+from keystead.host.system import HostClock, HostDisk
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.persistence.engine import open_database_context
 from keystead.services.coordinator.monitoring import read_backup_metrics
 from tests.simulators.modules import ModuleDomain
@@ -115,6 +118,20 @@ def test_the_metric_counts_a_backup_as_restorable_only_if_something_opens_it(hos
 def test_a_host_without_module_files_is_advised_to_add_a_recovery_member(host, tmp_path):
     (host.data / "module-1").rename(tmp_path / "another-pod")
     assert run_cli(shlex.split(advice.format_backup_command(host.data))[1:]) == 0
+    assert "Add a recovery member" in read_status(host)[1][0]
+
+
+def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp_path, capsys):
+    publish_data_format_level(HostDisk(host.data / "domain", public=True), MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS)
+    take_backup(host.data, tmp_path, root_slots=False, as_json=False)
+    (warning,) = read_status(host)[1]
+    assert "Take another: keystead backup setup --to TARGET --recovery-key recovery.key" in warning
+    assert "keystead backup --to" not in capsys.readouterr().err
+
+    (host.data / "module-1").rename(tmp_path / "another-pod")
+    shutil.rmtree(host.data / "module-2", ignore_errors=True)
+    assert "--encrypt-with" in advice.format_backup_command(host.data)
+    assert "kubernetes.md" in advice.suggest_proved_backup(host.data)
     assert "Add a recovery member" in read_status(host)[1][0]
 
 

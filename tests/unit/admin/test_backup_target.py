@@ -1,6 +1,8 @@
 """A continuous backup with gaps, copies of the host, wrong clocks, and buckets that fail."""
 
 import asyncio
+import io
+import os
 import re
 import shlex
 import shutil
@@ -12,6 +14,7 @@ import msgspec
 import pytest
 
 from keystead.admin.backup import continuous, continuous_files, continuous_status
+from keystead.admin.backup.commands import restore_to_directory
 from keystead.admin.backup.continuous_files import read_failure_reason, read_state_file, write_state_file
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.cli.app import run_cli
@@ -24,7 +27,7 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup import gaps, origin, service, shipper, state_files
+from keystead.services.coordinator.continuous_backup import full_files, gaps, origin, service, shipper, state_files
 from keystead.services.coordinator.continuous_backup.targets import DirectoryTarget
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_new_key_change
@@ -178,6 +181,40 @@ def test_a_copy_of_the_data_directory_stays_out_of_the_stream_of_the_original(ho
     assert run_cli(shlex.split(advised.replace("TARGET", str(host.target)))) == ExitStatus.DONE
     assert host.list_segments() == segments
     assert (read_settings(host) is None) == (decision == "in a test copy")
+
+
+@pytest.mark.parametrize("kind", ["copy", "copy that was switched off", "restored", "restored without changes"])
+def test_a_copy_is_refused_the_target_once_the_original_has_gone_on(host, kind, monkeypatch):
+    monkeypatch.setattr(continuous, "_wait_for_first_segment", lambda *_: True)
+    host.ship_each("b")
+    copy = host.folder / "restored"
+    if kind == "restored":
+        host.restore()
+    elif kind == "restored without changes":
+        restore_to_directory(host.back_up("newer"), copy, None)
+    else:
+        shutil.copytree(host.data, copy)
+        write_state_file(copy, state_files.SETTINGS_FILE, replace(host.settings, origin=host.context.origin))
+    if kind == "copy that was switched off":
+        continuous.disable_continuous_backup(copy, as_json=False)
+    (host.stream / full_files.format_backup_name(1, 1)).touch()
+    (host.folder / "own").mkdir()
+
+    def switch_to(target):
+        return run_cli(["backup", "continuous", "--data", str(copy), "--to", str(target)])
+
+    assert [switch_to(host.target), switch_to(host.folder / "own")] == [ExitStatus.DONE, ExitStatus.DONE]
+    host.ship_each("c")
+    assert switch_to(host.target) == ExitStatus.REFUSED
+    assert read_state_file(copy, state_files.SETTINGS_FILE, state_files.BackupSettings).target.endswith("own")
+
+
+def test_a_directory_without_unnamed_files_works_too(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY)  # as a kernel reads the flag if it does not know it
+    target = DirectoryTarget(tmp_path, HostDisk)
+    target.create("small", b"1")
+    target.upload("large", io.BytesIO(b"2"))
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"small": b"1", "large": b"2"}
 
 
 def test_the_same_path_on_another_machine_is_a_copy_unless_its_id_is_transient(host, monkeypatch):

@@ -9,6 +9,7 @@ from typing import Final
 from keystead.admin.backup.continuous_files import read_policy, read_state_file
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import systemd_units
+from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
     has_usable_hsm,
@@ -20,42 +21,67 @@ from keystead.core.domain.state import DomainState, RootSecretStorageKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production
+from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.services.coordinator.continuous_backup import state_files
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
+_SETUP_COMMAND: Final = "keystead backup setup"
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
 
 
 def format_backup_command(data: Path, stem: str = "keystead") -> str:
-    """Return the command to advise for a full backup. It names a file that the working directory does not have yet.
+    """Return the command to advise for a full backup, which is encrypted unless the format level forbids that.
 
     The backup includes the root secrets if it can, unless the operators have chosen a recovery member instead.
+    An unencrypted one is named after ``stem``, and gets a name that the working directory does not have yet.
     """
+    level = MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
     with suppress(OSError):
-        if read_policy(data) is not None:
-            return format_command("backup", "now", data=data)
-    names = chain([f"{stem}.backup"], (f"{stem}-{number}.backup" for number in count(2)))
-    words = ["backup", "--to", next(name for name in names if not os.path.lexists(name))]
+        level = read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY))
+    if level < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
+        names = chain([f"{stem}.backup"], (f"{stem}-{number}.backup" for number in count(2)))
+        return _format_file_command(data, "--to", next(name for name in names if not os.path.lexists(name)))
+    if _is_backed_up_by_job(data):
+        return _format_file_command(data, "--to", "DIRECTORY", "--encrypt-with", "KEYS-FILE")
+    return suggest_proved_backup(data)
+
+
+def _format_file_command(data: Path, *options: str) -> str:
+    words = ["backup", *options]
     # If these files are unreadable, the backup command itself reports that.
     with suppress(OperatorError):
         state = read_domain(DomainDocumentLocation(data=data)).state
-        has_local_modules = any((data / name).is_dir() for name in service_names.read_module_list(data))
         has_secret_files = bool(list_modules(state, RootSecretStorageKind.FILE, state.version))
-        if has_local_modules and has_secret_files and not list_recovery_members(state, state.version):
+        if _has_local_modules(data) and has_secret_files and not list_recovery_members(state, state.version):
             words.append(_ROOT_SECRETS_OPTION)
     return format_command(*words, data=data)
 
 
+def _has_local_modules(data: Path) -> bool:
+    return any((data / name).is_dir() for name in service_names.read_module_list(data))
+
+
+def _is_backed_up_by_job(data: Path) -> bool:
+    """Whether the installation runs in containers or on Kubernetes, where no coordinator takes backups."""
+    if production.find_configuration_directory(data) is not None:
+        return not systemd_units.are_units_installed()
+    with suppress(OSError, OperatorError):
+        return not _has_local_modules(data)  # the chart's job assembles a data directory without them
+    return False
+
+
 def format_setup_command(data: Path) -> str:
     """Return the command that sets up automatic backups, to the target of the continuous backup if there is one."""
-    words = ["backup", "setup", "--to", "TARGET", "--recovery-key", "recovery.key"]
+    target = ["TARGET"]
     with suppress(OSError):
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
-        if settings is not None and settings.s3 is None:
-            words[3] = settings.target
-    return format_command(*words, data=data)
+        if settings is not None:
+            target = [settings.target] if settings.s3 is None else [settings.target, "--s3-settings", "FILE"]
+    return format_command("backup", "setup", "--to", *target, "--recovery-key", "recovery.key", data=data)
 
 
 def suggest_proved_backup(data: Path) -> str:
@@ -63,8 +89,8 @@ def suggest_proved_backup(data: Path) -> str:
     with suppress(OSError):
         if read_policy(data) is not None:
             return format_command("backup", "now", data=data)
-    if production.find_configuration_directory(data) is not None and not systemd_units.are_units_installed():
-        return "see keystead backup keygen --help"
+    if _is_backed_up_by_job(data):
+        return "see 'Back up' in docs/how-to/containers.md or docs/how-to/kubernetes.md"
     return format_setup_command(data)
 
 
@@ -100,7 +126,9 @@ def suggest_safer_backup(state: DomainState, backup_version: int, backup_command
     """Return what to do about a backup without root secrets; None if a recovery member or an HSM opens it."""
     if has_secret_outside_hosts(state, backup_version):
         return None
-    if has_secret_outside_hosts(state, state.version) or _ROOT_SECRETS_OPTION in backup_command:
+    has_secret_files = bool(list_modules(state, RootSecretStorageKind.FILE, state.version))
+    includes_secret_files = _ROOT_SECRETS_OPTION in backup_command or backup_command.startswith(_SETUP_COMMAND)
+    if has_secret_outside_hosts(state, state.version) or (has_secret_files and includes_secret_files):
         return f"Take another: {backup_command}"
     return _RECOVERY_MEMBER_ADVICE
 

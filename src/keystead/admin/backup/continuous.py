@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin.backup import continuous_units
-from keystead.admin.backup.advice import format_backup_command, suggest_automatic_backups
+from keystead.admin.backup import continuous_units, predecessors
+from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.continuous_files import (
     read_failure_reason,
     read_foreign_origin,
@@ -115,7 +115,6 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     if not switch.is_shipping:
         return report_idle_coordinator(data)
     if switch.is_new_stream:
-        suggest_automatic_backups(data)
         print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
     return ExitStatus.DONE
 
@@ -148,7 +147,8 @@ def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_k
     # target can be applied to them too.
     former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     # A copy of the data directory gets a new key, and so a directory of its own even in the target of the original.
-    continued = former if read_foreign_origin(data) is None and not replaces_key else None
+    is_copy = read_foreign_origin(data) is not None
+    continued = None if is_copy or replaces_key else former
     settings = BackupSettings(
         stream_key=_generate_backup_encryption_key() if continued is None else continued.stream_key,
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
@@ -159,7 +159,10 @@ def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_k
     )
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
+    predecessors.record_original(data)
     try:
+        if former is None or former.target != settings.target or is_copy:
+            predecessors.require_stopped_predecessors(data, settings)
         if is_directory:
             _create_host_backup_directory(Path(settings.target), stream_id, data)
         store.list_numbers(0)
@@ -207,6 +210,7 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
+    predecessors.record_original(data)
     with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
         open_directories.remove_files(
             directory_fd, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE}

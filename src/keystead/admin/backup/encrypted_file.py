@@ -39,6 +39,8 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     checkpoint: Checkpoint
     start: RestoreStartingPoint | None
     """None if no continuous backup follows this one."""
+    predecessors: dict[str, int] = {}
+    """The last segment of each other stream, as of when this host was restored or copied."""
 
 
 class OpenedHeader(NamedTuple):

@@ -10,6 +10,7 @@ import msgspec
 
 from keystead.admin.backup import advice, commands, continuous_files, encrypted_file, recovery_keys
 from keystead.admin.backup.commands import BackupSummary
+from keystead.admin.backup.predecessors import record_predecessors
 from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.proof import prove_backup
 from keystead.admin.backup.replay import ReplayOptions
@@ -82,14 +83,8 @@ def restore_from_target(options: RestoreOptions, data: Path, *, accepts_gap: boo
                 "repair the target or use another copy of it. To restore what is shown above, add --accept-gap",
             )
     if not dry_run:
-        words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
-        if options.source.s3 is not None:
-            words += ["--s3-settings", "FILE"]
         print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
-        if not Path(options.source.target).is_file():
-            print_message(
-                f"backups are off on the restored host; once it runs: {_format_for_restored_host(words, data)}"
-            )
+        _suggest_new_backups(options, report, data)
         if report.also_needs is None:
             print_message(f"restored; next: {format_start_command(data)}")
         else:
@@ -173,6 +168,8 @@ def _restore(
     against = None if options.against is None else options.against.resolve()
     print_message("applying the later changes, and opening the keys")
     summary = commands.replay_changes_and_find_losses(directory, summary, against, replayed)
+    of_domain = [one for one in survey.streams if one.backups[0].opened.description.domain == summary.manifest.domain]
+    record_predecessors(directory, {one.id: one.last_number for one in of_domain if one.id})
     result = prove_backup(directory, summary.manifest.domain)
     changes, taken = summary.changes, summary.manifest.taken
     if changes is not None and source.until is not None and changes.keys_until < source.until:
@@ -215,11 +212,31 @@ def _choose_backups(survey: Survey, options: RestoreOptions) -> tuple[Stream, li
     if len(domains) > 1:
         listed = [f"{one.stream_id or one.path} for {_describe_backup(one)}" for one in domains.values()]
         raise UsageError("the target has backups of several domains", f"choose with --backup: {'; '.join(listed)}")
+    _require_single_history([stream for stream, _ in choices])
     for _, others in choices[1:]:
         print_message(f"not using the backups in {others[0].stream_id or '.'}, which do not reach further")
     if others_count := sum(path.rpartition("/")[0] != choices[0][0].id for path in survey.rejected):
         print_message(f"ignoring {others_count} files of other hosts or times, which this recovery key does not open")
     return choices[0]
+
+
+def _require_single_history(streams: list[Stream]) -> None:
+    """Raise UsageError if the first stream may be that of a test copy, which only an operator can tell."""
+    furthest, *others = streams
+    for original in others:
+        if original.has_continued_beside(furthest):
+            raise UsageError(
+                "the target has backups of a host and of a restored or copied one, and both went on separately",
+                f"choose with --backup: {original.id} for the original, {_describe_end(original)}; "
+                f"{furthest.id} for the copy, {_describe_end(furthest)}",
+            )
+
+
+def _describe_end(stream: Stream) -> str:
+    end = stream.backups[0].opened.description.taken
+    if stream.last_segment is not None:
+        end = stream.last_segment.segment.time
+    return f"which ran until {format_time(end)}"
 
 
 def _describe_backup(backup: FoundBackup) -> str:
@@ -325,9 +342,20 @@ def _print_report(report: RestoreReport, *, as_json: bool) -> None:
         print_message(f"gap: {gap}")
 
 
-def _format_for_restored_host(words: list[str], data: Path) -> str:
+def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> None:
+    # A file outside a stream's directory may be from a container, where "backup setup" does not work.
+    if "/" not in report.backup:
+        print_message("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
+        return
+    words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
+    if options.source.s3 is not None:
+        words += ["--s3-settings", "FILE"]
     is_staged = data.absolute().parent == production.STATE_DIRECTORY
-    return format_command(*words, data=production.STATE_DIRECTORY if is_staged else data)
+    command = format_command(*words, data=production.STATE_DIRECTORY if is_staged else data)
+    print_message(
+        f"backups are off on the restored host; once it runs: {command}",
+        "if the original host still exists, use another target",
+    )
 
 
 def _suggest_unlocking(data: Path) -> str:

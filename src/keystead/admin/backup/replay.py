@@ -18,6 +18,7 @@ import msgspec
 
 from keystead.admin.backup.archive import Manifest
 from keystead.admin.backup.continuous_files import read_state_file
+from keystead.admin.backup.predecessors import record_predecessors
 from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
@@ -115,6 +116,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
         numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
         sqlite.merge_wal(directory / SQLITE_FILE)
+        record_predecessors(directory, {derive_stream_id(start.stream_key): max(numbers, default=start.segment.number)})
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(
             f"cannot apply the changes in {source.target}: {error}",

@@ -10,6 +10,7 @@ import msgspec
 
 from keystead.admin.backup import encrypted_file
 from keystead.admin.backup.encrypted_file import OpenedHeader
+from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.bootstrap.runtime.continuous_backup import open_target
 from keystead.core.backup_segments import derive_stream_id
@@ -44,6 +45,13 @@ class Stream(msgspec.Struct, frozen=True):
     last_segment: StoredSegment | None
     is_continued: bool
     """Whether the host says that it has switched to another stream."""
+    last_number: int = 0
+    """The highest number of any file that is named like a segment, even a damaged one."""
+
+    def has_continued_beside(self, successor: "Stream") -> bool:
+        """Whether this host went on after the other one was restored or copied from it."""
+        known = successor.backups[0].opened.description.predecessors.get(self.id)
+        return known is not None and self.last_segment is not None and self.last_segment.link.number > known
 
     @property
     def rank(self) -> tuple[int, ...]:
@@ -76,7 +84,7 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     files = [("", Path(source.target).resolve().name)] if is_file else _list_files(open_directory)
     found: dict[tuple[str, str], list[FoundBackup]] = {}
     rejected = {}
-    for stream_id, name in files:
+    for stream_id, name in show_progress(files, "found {} backups".format):
         directory = open_directory(stream_id)
         try:
             opened = encrypted_file.open_header(directory.read(name, age.MAX_HEADER_BYTES) or b"", identity)
@@ -109,7 +117,8 @@ def _read_stream(directory: BackupTarget, stream_id: str, backups: list[FoundBac
         return Stream("", backups, None, is_continued=False)
     store = SegmentStore(directory, start.stream_key)
     try:
-        last = store.read_newest(store.list_numbers(0))
-        return Stream(stream_id, backups, last, directory.exists(full_files.CONTINUED_FILE))
+        numbers = store.list_numbers(0)
+        is_continued = directory.exists(full_files.CONTINUED_FILE)
+        return Stream(stream_id, backups, store.read_newest(numbers), is_continued, max(numbers, default=0))
     except FileNotFoundError:  # the backup was moved out of its directory
         return Stream(stream_id, backups, None, is_continued=False)

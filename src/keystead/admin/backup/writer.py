@@ -14,6 +14,7 @@ from typing import IO, Final, NamedTuple
 import msgspec
 
 from keystead.admin.backup import archive, continuous_files, create, encrypted_file, recovery_keys
+from keystead.admin.backup.predecessors import read_predecessors
 from keystead.admin.backup.proof import ProofResult, prove_backup
 from keystead.admin.backup.recovery_keys import WriterKeys
 from keystead.admin.backup.scratch import Scratch, create_scratch
@@ -69,6 +70,7 @@ def encrypt_and_prove(
         manifest_digest=encrypted_file.hash_manifest(manifest),
         checkpoint=continuous_files.read_journal_checkpoint(copy.directory),
         start=start,
+        predecessors=read_predecessors(copy.directory),
     )
     opened = encrypted_file.build_header(description, keys.recipients)
     file = copy.database.with_suffix(full_files.CIPHERTEXT_SUFFIX)
