@@ -148,6 +148,14 @@ groups:
           summary: There is no backup, or the last one lacks root secrets or needs a domain key that has been dropped.
           next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md). If the alert stays, follow "keystead status".
 
+      - alert: KeysteadBackupNeverProved
+        expr: max(keystead_backup_timestamp_seconds) > 0 unless max(keystead_backup_tested_timestamp_seconds)
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: All backups are unencrypted and untested. Anyone who finds one can act as the root user.
+          next_step: Run "keystead backup setup" (docs/how-to/back-up-and-restore.md).
+
       - alert: KeysteadBackupNotProved
         expr: time() - max by (result) (keystead_backup_tested_timestamp_seconds) > 2 * 86400
         labels: {severity: critical}
@@ -184,7 +192,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has older users or domain documents than its backup target. Revoked access keys may work.'
-          next_step: Restore the newer state, or repeat those changes and take a full backup (docs/how-to/continuous-backup.md).
+          next_step: Restore the newer state, or repeat those changes and run "keystead backup now" (docs/how-to/continuous-backup.md).
 
       - alert: KeysteadAuditDiskFull
         expr: predict_linear(keystead_audit_trail_free_bytes[6h], 7 * 24 * 3600) < 0

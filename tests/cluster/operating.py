@@ -110,8 +110,14 @@ def run_port_forwarder(cluster: Cluster, port: int, loopback_port: int) -> Itera
 def copy_recovery_files(cluster: Cluster, safe: Path) -> None:
     """Copy the files that the guide has operators store outside the cluster, and a client's files."""
     shutil.copytree(cluster.desk / "medium", safe / "medium")
-    for name in ("FILE.backup", "passphrase", "operator_key", "credentials", "sealed"):
+    for name in ("FILE.age", "recovery.key", "passphrase", "operator_key", "credentials", "sealed"):
         shutil.copy(cluster.desk / name, safe)
+
+
+def download_new_backup(cluster: Cluster) -> None:
+    """Run the backup job, which is already enabled."""
+    _keygen, _secret, _enable, *taking = read_section_commands("Back up")
+    cluster.type(*taking)
 
 
 def make_recovery_member(cluster: Cluster) -> None:

@@ -237,3 +237,17 @@ def test_the_backup_job_encrypts_with_the_keys_in_a_secret() -> None:
     assert pod["containers"][0]["args"][-2:] == ["--encrypt-with", "/keys/backup.keys"]
     assert {"name": "keys", "mountPath": "/keys", "readOnly": True} in pod["containers"][0]["volumeMounts"]
     assert {"name": "keys", "secret": {"secretName": "own"}} in pod["volumes"]
+
+
+@pytest.mark.parametrize(
+    ("values", "warnings"),
+    [
+        ("backup.enabled=false", ["Backups are off"]),
+        ("backup.enabled=true", ["NOT ENCRYPTED"]),
+        ("backup.enabled=true,backup.keysSecret=own", []),
+    ],
+)
+def test_helm_warns_unless_backups_are_encrypted(values: str, warnings: list[str]) -> None:
+    command = (find_program("helm"), "install", "keystead", CHART, "--dry-run=client", "--set", f"image=k,{values}")
+    notes = subprocess.check_output(command, text=True).partition("NOTES:")[2]
+    assert [text for text in ("Backups are off", "NOT ENCRYPTED") if text in notes] == warnings

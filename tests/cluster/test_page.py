@@ -148,7 +148,7 @@ def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_
             lambda: lost.attempt(f"{S3_COMMAND} ls s3://kept/keystead/").stdout, "a backup in the bucket"
         )
         newest = listed.split()[-1]
-        lost.type(f"{S3_COMMAND} cp s3://kept/keystead/{newest} FILE.backup")
+        lost.type(f"{S3_COMMAND} cp s3://kept/keystead/{newest} FILE.age")
         operating.copy_recovery_files(lost, tmp_path / "safe")
 
     with run_cluster(tmp_path / "empty", images) as empty:
@@ -191,7 +191,8 @@ def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_thro
     assert set(list_image_tags(cluster).values()) == {"NEW"}
     assert operating.list_volumes(cluster) == before
     check_readiness_metrics(cluster, MODULES[0])
-    cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
+    operating.download_new_backup(cluster)
+    cluster.type("keystead restore FILE.age --data copy")  # the values of that release mean unencrypted files
     with (
         run_https_proxy(API_PORT) as (url, tunnels),
         operating.run_port_forwarder(cluster, PROXY_PORT, urlsplit(url).port),
@@ -249,7 +250,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         cluster.type(read_section_commands("Upgrade")[-1])
         assert decrypt(cluster) == PLAINTEXT
         operating.make_recovery_member(cluster)
-        cluster.type(*read_section_commands("Back up"))
+        operating.download_new_backup(cluster)
         operating.copy_recovery_files(cluster, tmp_path / "safe")
 
     with run_cluster(tmp_path / "empty", images) as empty:
@@ -355,7 +356,7 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         check_readiness_metrics(cluster, MODULES[0])
         poll_until(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
 
-        cluster.type(*read_section_commands("Back up"), "keystead restore FILE.backup --data copy")
+        cluster.type(*read_section_commands("Back up"), read_section_commands("Make a recovery member")[0])
         owners = {path.stat().st_uid for path in cluster.kubelet.disks.rglob("*") if path.is_file()}
         assert owners <= {*range(first_user, first_user + 100)}
         check_restarts(cluster)

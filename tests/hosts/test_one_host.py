@@ -58,11 +58,16 @@ def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: 
     old = Ciphertext(site)
     changes = {".venv/bin/": "", "keystead-data/operator/": "", "restored/operator/": ""}
     changes["--data restored"] = "--data /var/lib/keystead/incoming"
+    changes |= {
+        "mkdir backups": "mkdir -p /mnt/backup",
+        "to backups": "to /mnt/backup",
+        "from backups": "from mnt/backup",
+    }
     typed = "\n".join(command for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"))
     preparing, _, recovering = substitute(typed, changes).partition("keystead restore")
     site.type_command(host, preparing)
 
-    host = replace_lost_host(site, host, "keystead.backup", "medium", "passphrase", "operator_key")
+    host = replace_lost_host(site, host, "/mnt/backup", "recovery.key", "medium", "passphrase", "operator_key")
     starting = find_printed_command(
         site.type_command(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init"
     )

@@ -1,0 +1,56 @@
+"""Prometheus evaluates the shipped alerts about backups."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "keystead.rules.yml"
+TAKEN = "keystead_backup_timestamp_seconds"
+PROVED = 'keystead_backup_tested_timestamp_seconds{result="proved"}'
+CHECKED = 'keystead_backup_tested_timestamp_seconds{result="checked"}'
+INTERVAL_SECONDS = 240
+STEPS = 3 * 86400 // INTERVAL_SECONDS
+AT_START = f"1+0x{STEPS}"
+JUST_NOW = f"1+{INTERVAL_SECONDS}x{STEPS}"
+
+
+@pytest.mark.parametrize(
+    ("series", "firing"),
+    [
+        ({TAKEN: JUST_NOW, PROVED: JUST_NOW, "keystead_full_backup_failing": f"0+0x{STEPS}"}, []),
+        ({TAKEN: JUST_NOW, CHECKED: JUST_NOW}, []),
+        ({TAKEN: JUST_NOW, PROVED: AT_START}, ["KeysteadBackupNotProved"]),
+        ({TAKEN: AT_START, CHECKED: AT_START}, ["KeysteadBackupNotProved"]),
+        ({TAKEN: JUST_NOW}, ["KeysteadBackupNeverProved"]),
+        ({TAKEN: f"0+0x{STEPS}", "keystead_backup_restorable": f"0+0x{STEPS}"}, ["KeysteadNoBackup"]),
+        ({"keystead_full_backup_failing": AT_START}, ["KeysteadFullBackupFailing"]),
+    ],
+)
+def test_the_alerts_that_fire_after_three_days(series: dict[str, str], firing: list[str], tmp_path: Path) -> None:
+    query = 'count by (alertname) (ALERTS{alertstate="firing", alertname=~".*Backup.*"})'
+    expected = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in firing]
+    run_rule_test(tmp_path, series, promql_expr_test=[{"expr": query, "eval_time": "3d", "exp_samples": expected}])
+
+
+def test_the_alert_gives_the_age_of_the_last_proof(tmp_path: Path) -> None:
+    alert = {
+        "exp_labels": {"severity": "critical", "result": "proved"},
+        "exp_annotations": {
+            "summary": "The last backup that was proved is 2d 23h 59m 59s old.",
+            "next_step": 'Follow "keystead status", or read the log of the backup job '
+            "(docs/how-to/back-up-and-restore.md).",
+        },
+    }
+    check = {"alertname": "KeysteadBackupNotProved", "eval_time": "3d", "exp_alerts": [alert]}
+    run_rule_test(tmp_path, {PROVED: AT_START}, alert_rule_test=[check])
+
+
+def run_rule_test(directory: Path, series: dict[str, str], **checks: object) -> None:
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": f"{INTERVAL_SECONDS}s", "input_series": inputs, **checks}
+    file = directory / "test.json"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "4m", "tests": [test]}))
+    subprocess.run(["promtool", "test", "rules", file], check=True)
