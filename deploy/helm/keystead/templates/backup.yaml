@@ -168,6 +168,8 @@ spec:
             {{- with .Values.backup.keysSecret }}
             - name: keys
               secret: {secretName: {{ . | quote }}}
+            - name: scratch
+              emptyDir: {medium: Memory, sizeLimit: 128Mi}
             {{- end }}
             - name: backups
               persistentVolumeClaim: {claimName: {{ .Values.backup.claim | default "keystead-backups" }}}
@@ -190,6 +192,7 @@ volumeMounts:
   - {name: backups, mountPath: /tmp, subPath: .staging}
   {{- if .Values.backup.keysSecret }}
   - {name: keys, mountPath: /keys, readOnly: true}
+  - {name: scratch, mountPath: /dev/shm} # for the secrets of a backup, until they are encrypted
   {{- end }}
   {{- if .Values.database.authority }}
   - {name: database, mountPath: /etc/keystead-database, readOnly: true}
