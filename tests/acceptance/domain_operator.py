@@ -29,8 +29,8 @@ from keystead.core.protocols.coordination import (
 from keystead.core.protocols.module_session.messages import (
     DomainTokenResponse,
     MakeOffer,
+    OfferResponse,
     Propose,
-    ProposedSealingKeyResponse,
 )
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostClock, HostDisk
@@ -144,7 +144,7 @@ class DomainOperator:
         offers = {}
         for member in self.state.members:
             answer = await self._send_control_request(member.name, MakeOffer(domain_key))
-            assert isinstance(answer, ProposedSealingKeyResponse), answer
+            assert isinstance(answer, OfferResponse), answer
             offers[member.id] = answer.offer
         return DropDomainKey(domain_key, tuple(offers[member_id] for member_id in sorted(offers)), ())
 

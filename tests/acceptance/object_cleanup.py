@@ -47,7 +47,7 @@ class Backend:
             await store.start()
             try:
                 sweeper = LeftoverMetadataCleaner(store, clock)
-                await sweeper.delete_orphaned_metadata_updates()
+                await sweeper.delete_orphaned_amendments()
                 await sweeper.sweep_uploads()
             finally:
                 await store.close()

@@ -180,16 +180,13 @@ class HostileCoordinator(RuleBasedStateMachine):
             case "reinstate":
                 return ReinstateDomainKey(old.id)
             case "drop" if old.status is DomainKeyStatus.RETIRED:
-                return DropDomainKey(old.id, self._collect_proposed_sealing_keys(issuer, old.id), ())
+                return DropDomainKey(old.id, self._collect_offers(issuer, old.id), ())
             case _:
                 return AddDomainKey()
 
-    def _collect_proposed_sealing_keys(self, issuer: ModuleHost, dropping: bytes) -> tuple[bytes, ...]:
+    def _collect_offers(self, issuer: ModuleHost, dropping: bytes) -> tuple[bytes, ...]:
         members = issuer.module.membership.installed_domain.state.members
-        made = {
-            host.module.identity.id: self.life.request_proposed_sealing_key(host, dropping)
-            for host in self.life.living_hosts
-        }
+        made = {host.module.identity.id: self.life.request_offer(host, dropping) for host in self.life.living_hosts}
         return tuple(offer for member in members if (offer := made.get(member.id)) is not None)
 
 
@@ -257,12 +254,10 @@ def test_an_uninstalled_token_competing_with_a_drop_does_not_reveal_the_dropped_
     for change in (AddDomainKey(), RetireDomainKey(old)):
         _install_everywhere(life, life.propose(one, change))
     life.domain.clock.time += life.domain.state.parameters.retirement_ms
-    offer = life.request_proposed_sealing_key(other)
+    offer = life.request_offer(other)
     assert offer is not None
     assert life.propose(one, RenewSealingKey(offer)) is not None
-    offers = {
-        host.module.identity.id: life.request_proposed_sealing_key(host, old) or b"" for host in life.living_hosts
-    }
+    offers = {host.module.identity.id: life.request_offer(host, old) or b"" for host in life.living_hosts}
     drop = life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
     _install_everywhere(life, drop)
     life.check_dropped_keys()
@@ -287,9 +282,7 @@ def test_a_module_whose_admission_was_never_installed_gets_no_keys() -> None:
     assert never is not None
     assert not life.can_open_domain_keys(newcomer, never)
     life.domain.clock.time += life.domain.state.parameters.retirement_ms
-    offers = {
-        host.module.identity.id: life.request_proposed_sealing_key(host, old) or b"" for host in life.living_hosts
-    }
+    offers = {host.module.identity.id: life.request_offer(host, old) or b"" for host in life.living_hosts}
     _install_everywhere(
         life, life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
     )

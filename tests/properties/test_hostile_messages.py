@@ -32,7 +32,7 @@ from keystead.errors import FormatError
 from keystead.identifiers import DomainId, OperatorId, Region
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator
+from keystead.services.authentication.authenticator import Authenticator, Voucher
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.server import ClientConnection
 from keystead.services.authentication.storage_requests import StorageAuthorizer
@@ -124,7 +124,7 @@ def make_authentication_connection(*, introduced: bool) -> tuple[ClientConnectio
     dice = SeededRandomness(1, "service")
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
-    voucher = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"token", 0)
+    voucher = Voucher(AuthenticationProofIssuer(bytes(32)), b"token", 0)
     vouching = SimpleNamespace(
         get_mac_keys_by_region=lambda: {"us-east-1": voucher}, get_session_tokens=lambda: (b"token",)
     )

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from keystead.core.domain import change_request, domain_token, genesis, promise, succession
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.promise import PromiseToInstallDomainToken
+from keystead.core.domain.promise import PromiseToInstall
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules, Rule, RuleThreshold, check_rules, require_quorum
 from keystead.core.encoding import DocumentCodec
 from keystead.core.protocols import coordination
@@ -32,9 +32,7 @@ ADA = make_person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
 REQUEST = PARTIES.make_change_request(AddDomainKey())
 TOKEN = PARTIES.approve_and_issue_token(REQUEST, ADA)
-PROMISE = promise.PROMISE_CODEC.encode(
-    PromiseToInstallDomainToken(bytes(32), bytes(32), bytes(32), bytes(16), b"signature")
-)
+PROMISE = promise.PROMISE_CODEC.encode(PromiseToInstall(bytes(32), bytes(32), bytes(32), bytes(16), b"signature"))
 DOCUMENTS: dict[str, tuple[bytes, DocumentCodec[msgspec.Struct]]] = {
     "genesis": (PARTIES.genesis, genesis.GENESIS_DOCUMENT_CODEC),  # type: ignore[dict-item]
     "genesis body": (genesis.GENESIS_DOCUMENT_CODEC.decode(PARTIES.genesis).body, genesis.BODY_CODEC),  # type: ignore[dict-item]

@@ -20,7 +20,7 @@ from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from keystead.core.domain.change_request import RetireDomainKey
-from keystead.core.domain.state import DomainKeyStatus, DomainState, RootSecretStorageKind
+from keystead.core.domain.state import DomainKeyStatus, DomainState, RootSlotKind
 from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.core.tokens.envelope import read_domain_key_id
@@ -326,9 +326,7 @@ def test_every_module_is_a_hardware_security_module(run: Observations) -> None:
     """From the genesis on, with the root secrets and domain keys in the devices."""
     for moment in run.at.values():
         assert {member.name for member in moment.domain.members} == {*MODULES}
-        assert all(
-            member.slot is RootSecretStorageKind.PKCS11 and member.hsm_rsa_modulus for member in moment.domain.members
-        )
+        assert all(member.slot is RootSlotKind.PKCS11 and member.hsm_rsa_modulus for member in moment.domain.members)
 
 
 def test_the_devices_generate_all_keys_and_each_has_every_customers_key_under_its_id(run: Observations) -> None:

@@ -21,8 +21,8 @@ from keystead.core.protocols.coordination import RotationAction, RotationStatus,
 from keystead.core.protocols.module_session.messages import (
     DomainTokenResponse,
     MakeOffer,
+    OfferResponse,
     Propose,
-    ProposedSealingKeyResponse,
 )
 from keystead.errors import KeysteadError
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
@@ -90,7 +90,7 @@ class Operators:
         offers = []
         for client in self._clients:
             answer = await client.send_admin_request(MakeOffer(domain_key))
-            assert isinstance(answer, ProposedSealingKeyResponse)
+            assert isinstance(answer, OfferResponse)
             assert client.greeting is not None
             offers.append((client.greeting.module, answer.offer))
         return DropDomainKey(domain_key, tuple(offer for _, offer in sorted(offers)), ())

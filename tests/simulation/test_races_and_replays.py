@@ -115,7 +115,7 @@ def make_domain_with_history() -> ModuleDomain:
     """Return a domain after additions, a retirement and a drop with new offers."""
     domain = ModuleDomain(3, host=RecordingHost).install_domain_key()
     old = domain.replace_and_retire_domain_key()
-    domain.change(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+    domain.change(DropDomainKey(old, domain.collect_offers(old), ()))
     domain.change(AddDomainKey())
     return domain
 

@@ -288,7 +288,7 @@ def test_recorded_messages_are_useless_once_their_region_drops_its_domain_key() 
     attacker.take_replication_messages(regions.of[NEAR].written)
     before = [host.disk.snapshot() for host in far.hosts]
     old = far.replace_and_retire_domain_key()
-    far.change(DropDomainKey(old, far.collect_proposed_sealing_keys(old), ()))
+    far.change(DropDomainKey(old, far.collect_offers(old), ()))
     for host, image in zip(far.hosts, before, strict=True):
         attacker.take_disk(image, with_root_slots=False)
         attacker.take_disk(host.disk.snapshot(), with_root_slots=True)

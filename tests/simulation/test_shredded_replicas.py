@@ -78,7 +78,7 @@ class Replica:
         domain, old = self.far.domain, self.far.domain.state.domain_keys[0].id
         domain.change(RetireDomainKey(old))
         self.regions.wait(domain.state.parameters.retirement_ms)
-        offers = domain.collect_proposed_sealing_keys(old)
+        offers = domain.collect_offers(old)
         self.copy()
         domain.change(DropDomainKey(old, offers, ()))
         self.regions.wait(0)

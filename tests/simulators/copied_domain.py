@@ -110,7 +110,7 @@ class CopiedDomain:
         """Drop a domain key."""
         self.change(RetireDomainKey(domain_key))
         self.domain.clock.time += self.domain.state.parameters.retirement_ms
-        offers = self.domain.collect_proposed_sealing_keys(domain_key)
+        offers = self.domain.collect_offers(domain_key)
         self.copy()
         self.change(DropDomainKey(domain_key, offers, ()))
         self.begin_session()

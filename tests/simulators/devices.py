@@ -16,7 +16,7 @@ from keystead.services.device.server import DeviceConnection
 from keystead.services.device.token import Pkcs11Token
 from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.state.device_slot import RootSecretsInHsm
-from keystead.services.security_module.state.root_slot import RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSlot
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 from tests.simulators.soft_hsm import PASSWORD
@@ -61,10 +61,10 @@ class DeviceHost(ModuleHost):
 
     domain: "DeviceDomain"
 
-    def open_root_secret_storage(self) -> RootSecretStorage:
+    def open_root_slot(self) -> RootSlot:
         """Return the root slot in the module's device."""
         if self.name in self.domain.in_memory:
-            return super().open_root_secret_storage()
+            return super().open_root_slot()
         if not hasattr(self, "device"):
             pin = self.domain.folder / "pin"
             pin.write_text(PASSWORD)

@@ -89,10 +89,10 @@ class AdversarialDomain:
         newcomer.call(messages.Ingest(position.token, position.promises))
         self.domain.hosts.append(newcomer)
 
-    def request_proposed_sealing_key(self, host: ModuleHost, dropping: bytes = b"") -> bytes | None:
+    def request_offer(self, host: ModuleHost, dropping: bytes = b"") -> bytes | None:
         """Return a module's offer for a token that drops this domain key, or None if it makes none."""
         answer = self.call(host, messages.MakeOffer(dropping))
-        return answer.offer if isinstance(answer, messages.ProposedSealingKeyResponse) else None
+        return answer.offer if isinstance(answer, messages.OfferResponse) else None
 
     def call(self, host: ModuleHost, request: Request) -> Response | None:
         """Return the response, or None if the power was cut and the module restarted."""

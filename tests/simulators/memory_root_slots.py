@@ -7,7 +7,7 @@ from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.escrow import EscrowClient, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.memory_slot import RootSecretsInMemory
 from keystead.services.security_module.state.module_file import can_decrypt_state_file, read_generation
-from keystead.services.security_module.state.root_slot import RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSlot
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -47,7 +47,7 @@ class MemorySlotHost(ModuleHost):
                     other.deposit(self.name)
         super().start()
 
-    def open_root_secret_storage(self) -> RootSecretStorage:
+    def open_root_slot(self) -> RootSlot:
         """Return the root slot, restored from every other module."""
         fits = partial(can_decrypt_state_file, self.disk)
         self.slot = RootSecretsInMemory(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)

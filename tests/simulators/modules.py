@@ -61,7 +61,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule, TrustAnchors
 from keystead.services.security_module.server import ModuleHandler
-from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSlot
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.policies import make_shreddable_policy
 from tests.simulators.proofs import ClaimsProver, list_existing_principals
@@ -129,7 +129,7 @@ class ModuleHost:
     def start(self) -> None:
         """Start the module on its disk."""
         self.log = MemoryLog(self.log.files)
-        state_store = open_state_store(self.open_root_secret_storage(), self.disk, self.randomness)
+        state_store = open_state_store(self.open_root_slot(), self.disk, self.randomness)
         clock = self.domain.clock
         self.module = SecurityModule(
             state_store,
@@ -141,7 +141,7 @@ class ModuleHost:
         self.module.vault.permitted_level.raise_to(self.level)
         self.module.resume()
 
-    def open_root_secret_storage(self) -> RootSecretStorage:
+    def open_root_slot(self) -> RootSlot:
         """Return the root slot with the module's root secrets."""
         return RootSecretsInFiles(self.disk, self.randomness)
 
@@ -373,12 +373,12 @@ class ModuleDomain:
         """Install a change on every module."""
         self.install(self.propose(requested))
 
-    def collect_proposed_sealing_keys(self, dropping: bytes = b"") -> tuple[bytes, ...]:
+    def collect_offers(self, dropping: bytes = b"") -> tuple[bytes, ...]:
         """Return every module's offer for a token that drops this key, ordered as in a drop."""
         made = {}
         for host in self.hosts:
             answer = host.call(messages.MakeOffer(dropping))
-            assert isinstance(answer, messages.ProposedSealingKeyResponse), answer
+            assert isinstance(answer, messages.OfferResponse), answer
             made[host.module.identity.id] = answer.offer
         return tuple(offer for _, offer in sorted(made.items()))
 

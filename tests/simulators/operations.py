@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
-from keystead.core.domain.state import DomainKeyEntry, DomainState, RootSecretStorageKind, SealingKeyRecord
+from keystead.core.domain.state import DomainKeyEntry, DomainState, Holder, RootSlotKind
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -165,7 +165,7 @@ class NoReplication:
 def make_single_key_domain(domain_key: DomainKeyId) -> DomainState:
     """Return the state of a domain with one module, at its first version with this domain key."""
     entry = DomainKeyEntry(domain_key, bytes(32), 1)
-    holder = SealingKeyRecord(bytes(16), bytes(32), RootSecretStorageKind.FILE, 0)
+    holder = Holder(bytes(16), bytes(32), RootSlotKind.FILE, 0)
     return DomainState(
         bytes(32), 1, (), (), QuorumRules(OperatorThreshold(1, (bytes(16),))), (entry,), holders=(holder,)
     )

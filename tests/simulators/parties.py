@@ -13,7 +13,7 @@ from keystead.core.domain import change_request, genesis, promise
 from keystead.core.domain.change_request import ApprovedRequest, ChangeRequest, DomainChange
 from keystead.core.domain.genesis import GenesisDocument
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
-from keystead.core.domain.state import DomainState, Member, Operator, Permission, RootSecretStorageKind
+from keystead.core.domain.state import DomainState, Member, Operator, Permission, RootSlotKind
 from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.hpke import RecipientKey
@@ -50,7 +50,7 @@ def make_module_identity(name: str) -> ModuleIdentity:
     return ModuleIdentity(
         signing=IdentityKey.generate(randomness),
         sealing=RecipientKey.generate(randomness),
-        slot=RootSecretStorageKind.FILE,
+        slot=RootSlotKind.FILE,
     )
 
 

@@ -56,7 +56,7 @@ class ShreddedKey:
         self.front_end.records[self.key] = apply_key_change(self.record, outcome.change)
         self.domain.change(RetireDomainKey(self.old))
         self.domain.clock.time += self.domain.state.parameters.retirement_ms
-        self.domain.change(DropDomainKey(self.old, self.domain.collect_proposed_sealing_keys(self.old), ()))
+        self.domain.change(DropDomainKey(self.old, self.domain.collect_offers(self.old), ()))
         return self
 
     def request_receipt(

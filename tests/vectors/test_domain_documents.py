@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core.domain import change_request, genesis, succession
 from keystead.core.domain.promise import require_promises_to_install_domain_token
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.errors import Refusal
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
@@ -92,5 +92,5 @@ def make_module(name: str) -> ModuleIdentity:
     return ModuleIdentity(
         signing=IdentityKey.from_secret(Secret.from_buffer(bytearray.fromhex(secrets["signing"]))),
         sealing=RecipientKey.from_secret(Secret.from_buffer(bytearray.fromhex(secrets["sealing"]))),
-        slot=RootSecretStorageKind.FILE,
+        slot=RootSlotKind.FILE,
     )

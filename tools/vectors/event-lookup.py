@@ -18,9 +18,9 @@ from keystead.core.protocols.event_lookup import (
     SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
     AuditTrailEvents,
-    AuthorizedLookupQuery,
     EventPageRequest,
     EventQuery,
+    LookupPermit,
     SignedAuditChainHead,
 )
 from keystead.core.protocols.proof import CallerClaims
@@ -46,7 +46,7 @@ class _CountingRandomness:
 
 _SIGNING: Final = OperatorKey.generate(_CountingRandomness(), "module")
 _QUERY: Final = EventQuery(_ACCOUNT, 0, UNBOUNDED_END_MS)
-_PERMIT: Final = AuthorizedLookupQuery(_MODULE, _NOW + 30_000, EventPageRequest(_QUERY, "", 50))
+_PERMIT: Final = LookupPermit(_MODULE, _NOW + 30_000, EventPageRequest(_QUERY, "", 50))
 
 
 def generate() -> list[Vector]:

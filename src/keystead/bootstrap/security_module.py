@@ -42,7 +42,7 @@ from keystead.services.security_module.module import OperatingSystemInterfaces, 
 from keystead.services.security_module.state import memory_slot, module_file, store
 from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSlot
 from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, KeyGenerationThread, RsaKeyPool
 from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
@@ -99,7 +99,7 @@ async def _serve(
     group = configuration.group_may_connect
     async with (
         serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
-        open_root_secret_storage(configuration, disk, randomness, event_log) as slot,
+        open_root_slot(configuration, disk, randomness, event_log) as slot,
     ):
         state_store = store.open_state_store(slot, disk, randomness)
         log = HostLog(Path(configuration.directory) / AUDIT_DIRECTORY)
@@ -219,9 +219,9 @@ def _read_pinned_domain_id(path: Path) -> DomainId | None:
 
 
 @asynccontextmanager
-async def open_root_secret_storage(
+async def open_root_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
-) -> AsyncIterator[RootSecretStorage]:
+) -> AsyncIterator[RootSlot]:
     """Open the storage of the module's root secret: a file, an HSM, or the memory of other modules.
 
     With storage in memory, this waits until another running module returns the secret. With an HSM, it waits until the
@@ -248,7 +248,7 @@ async def open_root_secret_storage(
             await listener.close()
 
 
-def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSecretStorage:
+def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSlot:
     if disk.read(ROOT_SECRET_ID_FILE) is not None:
         raise OperatorError(
             "the configuration field 'root_slot' cannot be changed: this module stores its root secret only in memory",
@@ -258,9 +258,7 @@ def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSecretStor
 
 
 @asynccontextmanager
-async def _open_root_secret_in_hsm(
-    configuration: ModuleConfiguration, event_log: EventLog
-) -> AsyncIterator[RootSecretStorage]:
+async def _open_root_secret_in_hsm(configuration: ModuleConfiguration, event_log: EventLog) -> AsyncIterator[RootSlot]:
     if not configuration.device:
         raise UsageError(
             "no HSM is configured, although root_slot is set to store this module's root secret in one",
@@ -279,7 +277,7 @@ async def _open_root_secret_in_hsm(
         client.close()
 
 
-def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSecretStorage | None:
+def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSlot | None:
     """Return the storage for the module's root secret in an HSM, or None if the HSM does not respond."""
     try:
         slot = RootSecretsInHsm(device)
@@ -293,7 +291,7 @@ def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSecret
 @asynccontextmanager
 async def _open_root_secret_in_memory(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
-) -> AsyncIterator[RootSecretStorage]:
+) -> AsyncIterator[RootSlot]:
     if RootSecretsInFiles(disk, randomness).load_secrets():
         raise OperatorError(
             "cannot switch this module's root secret from a file to memory: old disk images could still reveal it",

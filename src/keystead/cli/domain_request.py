@@ -300,7 +300,7 @@ def renew_sealing_key_of_member(context: typer.Context, address: ModuleAddressAr
     """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
     from keystead.core.domain.change_request import RenewSealingKey
 
-    _request_change(context, lambda _, peers: RenewSealingKey(peers.fetch_proposed_sealing_key(address)))
+    _request_change(context, lambda _, peers: RenewSealingKey(peers.fetch_offer(address)))
 
 
 @app.command("record-destruction")

@@ -17,7 +17,7 @@ from keystead.cli.options import (
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
-class RootSecretStorageOption(StrEnum):
+class RootSlotOption(StrEnum):
     """Where a new module stores its root secret."""
 
     FILE = "file"
@@ -34,7 +34,7 @@ def add(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     root_slot: Annotated[
-        RootSecretStorageOption | None,
+        RootSlotOption | None,
         typer.Option(
             help="Where to store the root secret: in a file (default), or only in the memory of other modules."
         ),

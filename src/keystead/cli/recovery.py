@@ -63,12 +63,10 @@ def propose_sealing_key(
 ) -> None:
     """Propose a new public key for the recovery member. Run this after drop-domain-key, to replace the old key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
-    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_proposed_sealing_key
+    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_offer
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(
-        write_proposed_sealing_key(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
-    )
+    raise typer.Exit(write_offer(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json))
 
 
 @app.command("attest")

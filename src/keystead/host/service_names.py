@@ -104,7 +104,7 @@ def write_hsm_configuration(module: Path, device: schema.HardwareSecurityModule)
     HostDisk(module).write(HSM_CONFIG_FILE, dump(device).encode())
 
 
-def detect_root_secret_storage(module: Path) -> Literal["file", "memory", "pkcs11"]:
+def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
     """Return where a module stores the root secret that encrypts its state file. This never changes for a module."""
     if (module / HSM_CONFIG_FILE).exists():
         return "pkcs11"

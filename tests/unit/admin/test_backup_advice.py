@@ -14,7 +14,7 @@ from keystead.admin.backup import advice, full_status
 from keystead.admin.backup.commands import take_backup, verify_backup
 from keystead.cli.app import run_cli
 from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
-from keystead.core.domain.state import MemberRole, RootSecretStorageKind
+from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.persistence.engine import open_database_context
@@ -86,7 +86,7 @@ def test_a_backup_that_cannot_be_restored_is_a_warning(host, tmp_path):
     ("fields", "needs"),
     [
         ({"role": MemberRole.RECOVERY}, "the recovery member"),
-        ({"slot": RootSecretStorageKind.PKCS11}, "a module's hardware security module"),
+        ({"slot": RootSlotKind.PKCS11}, "a module's hardware security module"),
     ],
 )
 def test_a_secret_outside_the_hosts_counts_only_for_backups_since_its_renewal(host, fields, needs):

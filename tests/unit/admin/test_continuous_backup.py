@@ -354,7 +354,7 @@ def test_new_keys_that_are_never_shipped_need_a_new_full_backup(host, event):
     if event == "dropped":
         host.change_domain(RetireDomainKey(old))
         host.domain.clock.time += host.domain.state.parameters.retirement_ms
-        host.change_domain(DropDomainKey(old, host.domain.collect_proposed_sealing_keys(old), ()))
+        host.change_domain(DropDomainKey(old, host.domain.collect_offers(old), ()))
     else:
         open_users(host.data).save_under_new_key(b"under a new key")
     host.ship()

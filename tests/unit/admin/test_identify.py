@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from keystead.admin.domain.modules import _verify_fingerprint
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.protocols.module_session.messages import GenesisSignatureResponse, ModulePublicKeysResponse
 from keystead.errors import FormatError
 from tests.simulators.modules import ModuleDomain
@@ -29,7 +29,7 @@ def test_the_fingerprint_of_a_module_is_computed_from_its_keys(identity: ModuleP
         {"ed25519": bytes(32)},
         {"mldsa65": bytes(1952)},
         {"sealing": bytes(1216)},
-        {"slot": RootSecretStorageKind.MEMORY},
+        {"slot": RootSlotKind.MEMORY},
     ],
     ids=lambda shown: next(iter(shown)),
 )

@@ -280,7 +280,7 @@ class RotatedDataDirectory:
         self.newest = domain.state.newest_key_id
         self.change(RetireDomainKey(self.former))
         domain.clock.time += domain.state.parameters.retirement_ms
-        self.change(DropDomainKey(self.former, domain.collect_proposed_sealing_keys(self.former), ()))
+        self.change(DropDomainKey(self.former, domain.collect_offers(self.former), ()))
 
     def change(self, change: DomainChange) -> None:
         """Install a change, and publish it."""

@@ -248,7 +248,7 @@ def test_requests_read_a_members_identity_from_a_file(recovery_setup: RecoverySe
     peers = LocalServicesClient(tmp_path)
     assert peers.fetch_module_public_keys(f"file:{said}", "recovery").id == recovery_setup.member.id
     with pytest.raises(FormatError):
-        peers.fetch_proposed_sealing_key(f"file:{said}")
+        peers.fetch_offer(f"file:{said}")
 
 
 def test_the_recovery_member_must_be_named_if_there_are_several(recovery_setup: RecoverySetup) -> None:

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.security_module import open_root_secret_storage
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.bootstrap.security_module import open_root_slot
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.protocols import device
 from keystead.errors import OperatorError, UsageError
 from keystead.host.config.schema import ModuleConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.state.root_slot import RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSlot
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import add_length_prefix, serve_responses
 from tests.simulators.modules import LogLines
@@ -62,12 +62,12 @@ def make_module_configuration(folder: Path, name: str, **more: str) -> ModuleCon
     return ModuleConfiguration(name=name, directory=name, listen="", pin="", **fields | more)  # type: ignore[arg-type]
 
 
-def make_root_secret_storage(
+def make_root_slot(
     folder: Path, name: str, lines: LogLines | None = None, /, **more: str
-) -> AbstractAsyncContextManager[RootSecretStorage]:
+) -> AbstractAsyncContextManager[RootSlot]:
     """Return a module's root slot, which also keeps the secrets of others."""
     event_log = EventLog(lines or LogLines(), HostClock())
-    return open_root_secret_storage(
+    return open_root_slot(
         make_module_configuration(folder, name, **more), HostDisk(folder / name), RANDOMNESS, event_log
     )
 
@@ -77,17 +77,17 @@ def test_modules_that_start_together_hold_each_others_root_secrets(tmp_path: Pat
     lines = MissingSecretWatcher()
 
     async def lives(name: str) -> bytes:
-        async with make_root_secret_storage(tmp_path, name, lines) as found:
-            assert found.kind is RootSecretStorageKind.MEMORY
+        async with make_root_slot(tmp_path, name, lines) as found:
+            assert found.kind is RootSlotKind.MEMORY
             return open_state_store(found, HostDisk(tmp_path / name), RANDOMNESS).identity.id
 
     async def story() -> None:
-        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):
+        async with make_root_slot(tmp_path, "other", root_slot="file"):
             first = await lives("one")
             assert await lives("one") == first
             assert await asyncio.gather(lives("two"), lives("three"))
         assert not lines.told.is_set()
-        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):  # another process, without secrets
+        async with make_root_slot(tmp_path, "other", root_slot="file"):  # another process, without secrets
             waiting = asyncio.create_task(lives("one"))
             await lines.told.wait()
             assert not waiting.done()
@@ -112,11 +112,11 @@ def test_a_module_cannot_change_its_kind_of_root_secret_storage(
     """A change of the kind would hide that a secret was once on disk."""
 
     async def story() -> None:
-        async with make_root_secret_storage(tmp_path, "other", root_slot="file"):
-            async with make_root_secret_storage(tmp_path, "one", **before) as found:
+        async with make_root_slot(tmp_path, "other", root_slot="file"):
+            async with make_root_slot(tmp_path, "one", **before) as found:
                 open_state_store(found, HostDisk(tmp_path / "one"), RANDOMNESS)
             with pytest.raises(error, match=told):
-                async with make_root_secret_storage(tmp_path, "one", **after):
+                async with make_root_slot(tmp_path, "one", **after):
                     pass
 
     asyncio.run(story())
@@ -128,8 +128,8 @@ def test_a_module_waits_for_its_device(tmp_path: Path) -> None:
 
     async def story() -> None:
         more = {"root_slot": "pkcs11", "device": f"unix:{tmp_path}/device"}
-        async with make_root_secret_storage(tmp_path, "one", lines, **more) as found:
-            assert found.kind is RootSecretStorageKind.PKCS11
+        async with make_root_slot(tmp_path, "one", lines, **more) as found:
+            assert found.kind is RootSlotKind.PKCS11
 
     asyncio.run(story())
     lines.close()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.ports import Buffer, Channel
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
@@ -127,7 +127,7 @@ def test_a_response_that_nobody_waits_for_is_dropped() -> None:
         await asyncio.sleep(0.1)
         for number, name in ((1, "first"), (2, "second")):
             connection.on_channel_message(
-                encode_reply(number, ModulePublicKeysResponse(bytes(32), b"", b"", RootSecretStorageKind.FILE, name))
+                encode_reply(number, ModulePublicKeysResponse(bytes(32), b"", b"", RootSlotKind.FILE, name))
             )
         answer = await second
         assert isinstance(answer, ModulePublicKeysResponse)
@@ -147,7 +147,7 @@ def test_a_draining_connection_closes_after_its_last_response() -> None:
         connection.drain()
         assert not channel.closed
         connection.on_channel_message(
-            encode_reply(1, ModulePublicKeysResponse(bytes(32), b"", b"", RootSecretStorageKind.FILE, ""))
+            encode_reply(1, ModulePublicKeysResponse(bytes(32), b"", b"", RootSlotKind.FILE, ""))
         )
         assert channel.closed
         await call

@@ -17,7 +17,7 @@ from keystead.core.domain.backup_secrets import (
     list_recovery_members,
     list_renewals,
 )
-from keystead.core.domain.state import DomainState, RootSecretStorageKind
+from keystead.core.domain.state import DomainState, RootSlotKind
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production
@@ -55,7 +55,7 @@ def _format_file_command(data: Path, *options: str) -> str:
     # If these files are unreadable, the backup command itself reports that.
     with suppress(OperatorError):
         state = read_domain(DomainDocumentLocation(data=data)).state
-        has_secret_files = bool(list_modules(state, RootSecretStorageKind.FILE, state.version))
+        has_secret_files = bool(list_modules(state, RootSlotKind.FILE, state.version))
         if _has_local_modules(data) and has_secret_files and not list_recovery_members(state, state.version):
             words.append(_ROOT_SECRETS_OPTION)
     return format_command(*words, data=data)
@@ -105,7 +105,7 @@ def describe_missing_root_secrets(state: DomainState, backup_version: int) -> st
     if has_secret_outside_hosts(state, backup_version):
         return f"the backup has no root secrets, so a restore also needs {needs}"
     step = "Add a recovery member (docs/how-to/disaster-recovery.md)"
-    if list_modules(state, RootSecretStorageKind.FILE, backup_version):
+    if list_modules(state, RootSlotKind.FILE, backup_version):
         step += ", or, except on Kubernetes, set up backups with --with-root-slots"
     return (
         f"the backup has no root secrets and the domain has no recovery member, so no key opens without {needs}. {step}"
@@ -117,7 +117,7 @@ def describe_needed_secrets(state: DomainState, backup_version: int) -> str:
     needs = [f"the recovery member {member.name}" for member in list_recovery_members(state, backup_version)]
     if has_usable_hsm(state, backup_version):
         needs.append("a module's hardware security module")
-    if modules := list_modules(state, RootSecretStorageKind.FILE, backup_version):
+    if modules := list_modules(state, RootSlotKind.FILE, backup_version):
         needs.append(_describe_root_secret_files(list_renewals(state, modules), backup_version))
     return ", or ".join(needs) or "root secrets that are stored on no disk and in no hardware security module"
 
@@ -126,7 +126,7 @@ def suggest_safer_backup(state: DomainState, backup_version: int, backup_command
     """Return what to do about a backup without root secrets; None if a recovery member or an HSM opens it."""
     if has_secret_outside_hosts(state, backup_version):
         return None
-    has_secret_files = bool(list_modules(state, RootSecretStorageKind.FILE, state.version))
+    has_secret_files = bool(list_modules(state, RootSlotKind.FILE, state.version))
     includes_secret_files = _ROOT_SECRETS_OPTION in backup_command or backup_command.startswith(_SETUP_COMMAND)
     if has_secret_outside_hosts(state, state.version) or (has_secret_files and includes_secret_files):
         return f"Take another: {backup_command}"

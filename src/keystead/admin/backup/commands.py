@@ -18,7 +18,7 @@ from keystead.admin.backup.create import copy_repository, create_backup, find_ne
 from keystead.admin.backup.replay import ReplayOptions, ReplayReport, replay_changes
 from keystead.admin.backup.scratch import create_temporary_directory
 from keystead.core import journal
-from keystead.core.domain.state import DomainState, MemberRole, RootSecretStorageKind
+from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
 from keystead.host import service_names
@@ -430,14 +430,14 @@ def _describe_root_secrets(manifest: Manifest, state: DomainState) -> None:
 def warn_about_root_secrets(state: DomainState, file_slot_warning: str) -> None:
     """Explain what each module needs to decrypt its state after a restore, and which modules cannot be restored."""
     active = [member for member in state.members if member.role is MemberRole.ACTIVE]
-    memory_only = [member.name for member in active if member.slot is RootSecretStorageKind.MEMORY]
+    memory_only = [member.name for member in active if member.slot is RootSlotKind.MEMORY]
     if len(memory_only) == len(active):
         print_message(_MEMORY_ROOT_SLOTS_WARNING)
         return
-    if file_slot_warning and any(member.slot is RootSecretStorageKind.FILE for member in active):
+    if file_slot_warning and any(member.slot is RootSlotKind.FILE for member in active):
         print_message(file_slot_warning)
     for member in active:
-        if member.slot is RootSecretStorageKind.PKCS11:
+        if member.slot is RootSlotKind.PKCS11:
             print_message(_HSM_ROOT_SLOT_WARNING.format(name=member.name))
     for name in memory_only:
         remove_command = format_command("domain", "request", "remove-module", "--lost", name)

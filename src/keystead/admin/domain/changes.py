@@ -174,7 +174,7 @@ def build_change_to_drop_domain_key(
     if parked:
         require_no_hsm_key_loss(state, parked, loses_keys=loses_keys)
     dropping = find_domain_key(state, key)
-    offers = peers.collect_proposed_sealing_keys(dropping)
+    offers = peers.collect_offers(dropping)
     for member in state.members:
         if member.role is MemberRole.ACTIVE and member.id not in parked and member.id not in offers:
             raise FormatError(

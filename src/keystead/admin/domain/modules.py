@@ -24,7 +24,7 @@ from keystead.host import data_directory, endpoint, safe_paths, service_names, s
 from keystead.host.config import schema, supervised
 from keystead.host.service_names import (
     choose_new_module_name,
-    detect_root_secret_storage,
+    detect_root_slot,
     format_socket_address,
     locate_domain_id_file_of_module,
     read_module_list,
@@ -65,12 +65,12 @@ def add_module(
         locate_domain_id_file_of_module(name).name, state.domain.hex().encode()
     )
     if name not in read_module_list(Path()):
-        _configure_root_secret_storage(name, root_slot, hardware)
+        _configure_root_slot(name, root_slot, hardware)
         write_module_list(Path(), (*read_module_list(Path()), name))
     elif hardware is not None and not Path(name, module_file.FILE_NAME).exists():  # its device could not be used
-        _configure_root_secret_storage(name, root_slot, hardware)
+        _configure_root_slot(name, root_slot, hardware)
         supervised.prepare_hsm_service(name, data_directory.RegionDirectory("", Path()))
-    elif root_slot not in (None, detect_root_secret_storage(Path(name))):
+    elif root_slot not in (None, detect_root_slot(Path(name))):
         raise errors.ForbiddenError(
             f"{name} was already started with its root secret stored in another way",
             "omit --root-slot and --device, or remove the module first: "
@@ -124,9 +124,7 @@ def _make_paths_absolute(
     )
 
 
-def _configure_root_secret_storage(
-    name: str, root_slot: str | None, device: schema.HardwareSecurityModule | None
-) -> None:
+def _configure_root_slot(name: str, root_slot: str | None, device: schema.HardwareSecurityModule | None) -> None:
     """Record where a new module stores its root secret: in a file, in memory or in an HSM. This cannot change later."""
     if device is not None:
         service_names.write_hsm_configuration(Path(name), device)

@@ -56,7 +56,7 @@ class LocalServicesClient:
         )
         return [*map(format_socket_address, read_module_list(self._data)), *(others.module_addresses if others else ())]
 
-    def collect_proposed_sealing_keys(self, dropping: bytes) -> dict[bytes, bytes]:
+    def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the new sealing key that each responding module proposes, by member ID.
 
         A sealing key is the key pair with which a module receives domain keys. It must be replaced when the domain key
@@ -65,15 +65,15 @@ class LocalServicesClient:
         offers_by_member: dict[bytes, bytes] = {}
         for address in self.list_module_addresses():
             try:
-                encoded = self.fetch_proposed_sealing_key(address, dropping)
+                encoded = self.fetch_offer(address, dropping)
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue  # the caller checks which offers are missing
             offers_by_member.setdefault(offer.PROPOSED_SEALING_KEY_CODEC.decode(encoded).member, encoded)
         return offers_by_member
 
-    def fetch_proposed_sealing_key(self, address: str, dropping: bytes = b"") -> bytes:
+    def fetch_offer(self, address: str, dropping: bytes = b"") -> bytes:
         """Fetch the public key that a module proposes as its next sealing key, with which it receives domain keys."""
-        return self._call(address, messages.MakeOffer(dropping), messages.ProposedSealingKeyResponse).offer
+        return self._call(address, messages.MakeOffer(dropping), messages.OfferResponse).offer
 
     def request_sealing_key_destruction(self, address: str) -> bytes:
         """Tell a module to destroy the private keys that decrypt its domain keys; return its signed confirmation."""

@@ -29,7 +29,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
 from keystead.primitives.secret import Secret
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.stored_objects import ObjectReader, StoredObject
 from keystead.services.storage.ttl_cache import TtlCache
@@ -38,7 +38,7 @@ _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_KMS", "AWS_ACCESS_KEY_ID", "AWS_
 _AMZ_DATE_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
-class _MetadataUpdateStoreWithoutCache(MetadataUpdateStore):
+class _AmendmentStoreWithoutCache(AmendmentStore):
     """Always looks for the record of an object's later changes, such as a re-encrypted data key (its *amendment*).
 
     For a single object, that is cheaper than first listing the bucket's amendments, and needs no permission to list.
@@ -84,7 +84,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
     try:
         reader = ObjectReader(
             store,
-            _MetadataUpdateStoreWithoutCache(store, TtlCache(store, clock), _get_format_level_that_prevents_writes),
+            _AmendmentStoreWithoutCache(store, TtlCache(store, clock), _get_format_level_that_prevents_writes),
         )
         stored_object = await reader.find(name, {})
         stored_object.response.close()

@@ -376,7 +376,7 @@ def _build_production_settings(
         **options.to_settings_dict() | {"tls_cert": certificate, "tls_key": key},
         domain=installation.domain,
         region=installation.region,
-        modules={name: service_names.detect_root_secret_storage(incoming / name) == "memory" for name in modules},
+        modules={name: service_names.detect_root_slot(incoming / name) == "memory" for name in modules},
         devices=devices,
         database=installation.repository,
         has_database_credentials=options.has_database_credentials,

@@ -252,7 +252,7 @@ def _read_hsm_configurations(
         )
     if files and directory.read_installation() is not None:
         modules = [directory.path / name for name in service_names.read_module_list(directory.path)]
-        if all(service_names.detect_root_secret_storage(module) != "pkcs11" for module in modules):
+        if all(service_names.detect_root_slot(module) != "pkcs11" for module in modules):
             raise ForbiddenError(
                 "this data directory was created without hardware security modules",
                 "omit --device, then add HSM-backed modules with 'keystead module add --device'",

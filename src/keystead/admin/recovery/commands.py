@@ -207,9 +207,7 @@ def create_offline_recovery_member(
     return ExitStatus.DONE
 
 
-def write_proposed_sealing_key(
-    medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
-) -> int:
+def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool) -> int:
     """Write the recovery member's proposed sealing key, a public key, to the file ``output``.
 
     Once a quorum approves it (``keystead domain request renew-holder``), domain keys are encrypted to this key.

@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC, hash_token
 from keystead.core.protocols.module_session.messages import (
     ModulePublicKeysResponse,
-    ProposedSealingKeyResponse,
+    OfferResponse,
     SealingKeysDestroyedResponse,
 )
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
@@ -41,12 +41,12 @@ class RecoveryMember:
             public.ed25519, public.mldsa65, identity.sealing.public_key, identity.slot, identity.fingerprint
         )
 
-    def propose_sealing_key(self) -> ProposedSealingKeyResponse:
+    def propose_sealing_key(self) -> OfferResponse:
         """Return the public key with which future domain keys should be encrypted for this member.
 
         Raises Refusal if this member does not belong to the domain.
         """
-        return ProposedSealingKeyResponse(self._membership.propose_sealing_key(b""))
+        return OfferResponse(self._membership.propose_sealing_key(b""))
 
     def confirm_sealing_keys_are_destroyed(self) -> SealingKeysDestroyedResponse:
         """Return a signed statement that this member's old sealing keys, which decrypted domain keys, are destroyed.

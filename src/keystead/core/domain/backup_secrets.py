@@ -1,6 +1,6 @@
 """Finds the members whose secrets open a backup that was taken at some version of the domain."""
 
-from keystead.core.domain.state import DomainState, Member, MemberRole, RootSecretStorageKind
+from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 
 
 def has_secret_outside_hosts(state: DomainState, backup_version: int) -> bool:
@@ -10,7 +10,7 @@ def has_secret_outside_hosts(state: DomainState, backup_version: int) -> bool:
 
 def has_usable_hsm(state: DomainState, backup_version: int) -> bool:
     """Whether an HSM still has the root secret that its module used at this version."""
-    modules = list_modules(state, RootSecretStorageKind.PKCS11, backup_version)
+    modules = list_modules(state, RootSlotKind.PKCS11, backup_version)
     return any(max(list_renewals(state, [module]), default=0) <= backup_version for module in modules)
 
 
@@ -20,7 +20,7 @@ def list_renewals(state: DomainState, modules: list[Member]) -> list[int]:
     return [holder.until for holder in state.holders if holder.until and holder.module in module_ids]
 
 
-def list_modules(state: DomainState, slot: RootSecretStorageKind, version: int) -> list[Member]:
+def list_modules(state: DomainState, slot: RootSlotKind, version: int) -> list[Member]:
     """Return the active members since this version that keep their root secrets in this kind of storage."""
     members = _list_members_since(state, version)
     return [member for member in members if member.role is MemberRole.ACTIVE and member.slot is slot]

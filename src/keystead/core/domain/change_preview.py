@@ -21,11 +21,11 @@ from keystead.core.domain.rule_syntax import format_operator_name, format_rule
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainState,
+    Holder,
     Member,
     MemberRole,
     Operator,
     Permission,
-    SealingKeyRecord,
     compute_module_fingerprint,
 )
 from keystead.core.domain.succession import apply_change_request
@@ -197,7 +197,7 @@ def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
     return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
-def describe_sealing_key_of_module(holder: SealingKeyRecord, state: DomainState) -> str:
+def describe_sealing_key_of_module(holder: Holder, state: DomainState) -> str:
     """Describe in one line a public key with which a module receives or received domain keys.
 
     The line shows the module's name, the key's digest, how the module protects the key on disk, the versions of the

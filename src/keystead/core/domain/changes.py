@@ -18,7 +18,7 @@ from keystead.core.domain.holders import (
     record_member_departure,
     record_sealing_key_replacement,
 )
-from keystead.core.domain.offer import apply_proposed_sealing_key
+from keystead.core.domain.offer import apply_offer
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainKeyStatus,
@@ -266,7 +266,7 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
             "a request that drops a domain key cannot also remove half or more of the active modules: "
             "remove the unavailable modules with a separate request first"
         )
-    renewed = [apply_proposed_sealing_key(after, predecessor, change.key, offer) for offer in change.offers]
+    renewed = [apply_offer(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
     _require_new_key_from_each_member(after, renewed)
     for member in renewed:
@@ -293,7 +293,7 @@ def _require_new_key_from_each_member(after: DomainState, renewed: list[Member])
 def _rotate_sealing_key_of_member(
     before: DomainState, change: change_request.RenewSealingKey, predecessor: bytes
 ) -> DomainState:
-    return _replace_sealing_key(before, apply_proposed_sealing_key(before, predecessor, b"", change.offer))
+    return _replace_sealing_key(before, apply_offer(before, predecessor, b"", change.offer))
 
 
 def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:

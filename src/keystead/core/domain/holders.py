@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import Member, MemberRole, SealingKeyRecord, SealingKeyStatus, Version, derive_module_id
+from keystead.core.domain.state import Holder, Member, MemberRole, SealingKeyStatus, Version, derive_module_id
 from keystead.core.encoding import Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
@@ -98,17 +98,17 @@ KEY_STATUS_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, KeyStatusEvent], S
 """The next status of a sealing key, by its current status and the event."""
 
 
-def build_record_for_new_sealing_key(member: Member, version: int) -> SealingKeyRecord:
+def build_record_for_new_sealing_key(member: Member, version: int) -> Holder:
     """Return the history entry for a member's current public encryption key (sealing key).
 
     ``version`` is the first domain version that uses the key.
     """
-    return SealingKeyRecord(member.id, sha256(member.sealing), member.slot, version)
+    return Holder(member.id, sha256(member.sealing), member.slot, version)
 
 
 def add_sealing_keys_to_history(
-    holders: tuple[SealingKeyRecord, ...], members: Iterable[Member], version: int
-) -> tuple[SealingKeyRecord, ...]:
+    holders: tuple[Holder, ...], members: Iterable[Member], version: int
+) -> tuple[Holder, ...]:
     """Add the members' public encryption keys (sealing keys) to the list of all that the domain has used.
 
     Raises StateMismatch if one of the keys was used before.
@@ -123,9 +123,7 @@ def add_sealing_keys_to_history(
     return holders + fresh
 
 
-def record_sealing_key_replacement(
-    holders: tuple[SealingKeyRecord, ...], member: Member, version: int
-) -> tuple[SealingKeyRecord, ...]:
+def record_sealing_key_replacement(holders: tuple[Holder, ...], member: Member, version: int) -> tuple[Holder, ...]:
     """Record that a module has replaced its sealing key. The new key is ``member.sealing``.
 
     An active member destroys its old key when it installs the new domain version. An offline recovery member may never
@@ -142,9 +140,7 @@ def record_sealing_key_replacement(
     return add_sealing_keys_to_history(ended, (member,), version)
 
 
-def record_member_departure(
-    holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
-) -> tuple[SealingKeyRecord, ...]:
+def record_member_departure(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
     """Record that a module has left the domain. Its private sealing key may still exist.
 
     If the module replaced its key in the preceding domain version, the old key may still exist too. Nothing proves that
@@ -155,7 +151,7 @@ def record_member_departure(
     )
 
 
-def get_version_that_added_member(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
+def get_version_that_added_member(holders: tuple[Holder, ...], module: ModuleId) -> int:
     """Return the number of the domain version that added this module, or that last added it if it rejoined."""
     since = None
     for holder in reversed(holders):
@@ -166,9 +162,7 @@ def get_version_that_added_member(holders: tuple[SealingKeyRecord, ...], module:
     return since
 
 
-def mark_sealing_keys_destroyed(
-    holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
-) -> tuple[SealingKeyRecord, ...]:
+def mark_sealing_keys_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
     """Mark a module's old private keys as destroyed, if they were last used before domain version ``version``.
 
     Raises StateMismatch if the module has no such key, or if all of them are already marked.
@@ -182,15 +176,15 @@ def mark_sealing_keys_destroyed(
     return settled
 
 
-def _is_current_sealing_key(holder: SealingKeyRecord, module: ModuleId) -> bool:
+def _is_current_sealing_key(holder: Holder, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _mark_sealing_key_as_out_of_use(holder: SealingKeyRecord, version: int, event: KeyStatusEvent) -> SealingKeyRecord:
+def _mark_sealing_key_as_out_of_use(holder: Holder, version: int, event: KeyStatusEvent) -> Holder:
     return msgspec.structs.replace(holder, until=version, fate=KEY_STATUS_TRANSITIONS[holder.fate, event])
 
 
-def _update_record_after_departure(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
+def _update_record_after_departure(holder: Holder, version: int) -> Holder:
     if holder.until == 0:
         return _mark_sealing_key_as_out_of_use(holder, version, KeyStatusEvent.MEMBER_LEFT)
     if holder.fate is SealingKeyStatus.RENEWED and holder.until == version - 1:
@@ -198,7 +192,7 @@ def _update_record_after_departure(holder: SealingKeyRecord, version: int) -> Se
     return holder
 
 
-def _mark_sealing_key_destroyed(holder: SealingKeyRecord) -> SealingKeyRecord:
+def _mark_sealing_key_destroyed(holder: Holder) -> Holder:
     return msgspec.structs.replace(
         holder, fate=KEY_STATUS_TRANSITIONS.get((holder.fate, KeyStatusEvent.ATTESTED), holder.fate)
     )

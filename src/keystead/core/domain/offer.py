@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, Member, RootSecretStorageKind, SealingKey, check_sealing_key
+from keystead.core.domain.state import DomainState, Member, RootSlotKind, SealingKey, check_sealing_key
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
@@ -19,7 +19,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class ProposedSealingKey(msgspec.Struct, frozen=True, array_like=True):
+class Offer(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed offer of a new sealing key for one change of one state."""
 
     domain: Bytes32
@@ -30,7 +30,7 @@ class ProposedSealingKey(msgspec.Struct, frozen=True, array_like=True):
     """Increases with each offer of the member."""
     member: Bytes16
     sealing: SealingKey
-    slot: RootSecretStorageKind
+    slot: RootSlotKind
     signature: bytes
 
     def __post_init__(self) -> None:
@@ -38,29 +38,27 @@ class ProposedSealingKey(msgspec.Struct, frozen=True, array_like=True):
         check_sealing_key(self.sealing, self.slot)
 
 
-PROPOSED_SEALING_KEY_CODEC: Final[DocumentCodec[ProposedSealingKey]] = DocumentCodec(
-    ProposedSealingKey, "keystead offer", 1
-)
+PROPOSED_SEALING_KEY_CODEC: Final[DocumentCodec[Offer]] = DocumentCodec(Offer, "keystead offer", 1)
 
 
-def sign_proposed_sealing_key(
+def sign_offer(
     domain: bytes,
     predecessor: bytes,
     dropping: bytes,
     number: int,
     sealing: bytes,
-    slot: RootSecretStorageKind,
+    slot: RootSlotKind,
     member: ModuleId,
     key: IdentityKey,
-) -> ProposedSealingKey:
+) -> Offer:
     """Sign the new sealing key that a member proposes. The caller must have stored the private key durably."""
-    unsigned = ProposedSealingKey(domain, predecessor, dropping, number, member, sealing, slot, b"")
+    unsigned = Offer(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(
         unsigned, signature=key.sign(DomainSeparationLabel.OFFER, _build_signed_content(unsigned))
     )
 
 
-def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
+def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
     """Verify a module's proposal of a new public key for receiving domain keys, and return its updated entry.
 
     The proposal also states where the module stores its root secret, and the entry is updated with that too.
@@ -86,7 +84,7 @@ def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping:
     return renewed
 
 
-def _build_signed_content(offer: ProposedSealingKey) -> bytes:
+def _build_signed_content(offer: Offer) -> bytes:
     number = offer.number.to_bytes(8, "big")
     return join_length_prefixed(
         offer.domain, offer.predecessor, offer.dropping, number, offer.member, offer.sealing, bytes((offer.slot,))

@@ -22,7 +22,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class PromiseToInstallDomainToken(msgspec.Struct, frozen=True, array_like=True):
+class PromiseToInstall(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed commitment to install this successor of this predecessor, and no other."""
 
     domain: Bytes32
@@ -32,17 +32,15 @@ class PromiseToInstallDomainToken(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-PROMISE_CODEC: Final[DocumentCodec[PromiseToInstallDomainToken]] = DocumentCodec(
-    PromiseToInstallDomainToken, "keystead promise", 1
-)
+PROMISE_CODEC: Final[DocumentCodec[PromiseToInstall]] = DocumentCodec(PromiseToInstall, "keystead promise", 1)
 
 
 def sign_promise_to_install_domain_token(
     domain: bytes, predecessor: bytes, successor: bytes, member: ModuleId, identity: IdentityKey
-) -> PromiseToInstallDomainToken:
+) -> PromiseToInstall:
     """Sign a member's promise to install a domain token. The promise must be stored durably before it is sent."""
     content = _build_signed_content(domain, predecessor, successor, member)
-    return PromiseToInstallDomainToken(
+    return PromiseToInstall(
         domain, predecessor, successor, member, identity.sign(DomainSeparationLabel.PROMISE, content)
     )
 

@@ -4,8 +4,8 @@ A member that has promised to install a token accepts no other successor, so a t
 would block all further changes. A quorum can therefore abandon the token. That is safe only if no module has installed
 it or ever will, because the domain would otherwise fork.
 
-Each module confirms this for itself by signing a ``ConsentToAbandonDomainToken`` (a *release* in the specification),
-and ``is_domain_token_abandoned`` decides when there are enough of them. A ``ConfirmationOfInstalledDomainToken`` proves
+Each module confirms this for itself by signing a ``ConsentToAbandon`` (a *release* in the specification),
+and ``is_domain_token_abandoned`` decides when there are enough of them. A ``InstallationStatement`` proves
 the opposite: a module has installed the token, so the others must install it too.
 """
 
@@ -36,7 +36,7 @@ class DecisionToAbandonDomainToken(msgspec.Struct, frozen=True, array_like=True)
     request: Bytes32
 
 
-class ConsentToAbandonDomainToken(msgspec.Struct, frozen=True, array_like=True):
+class ConsentToAbandon(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has not installed this successor, and will neither promise nor install it.
 
     The one exception: the module still installs the successor if another module proves that it has already installed
@@ -63,8 +63,8 @@ class ProofOfAbandonedDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """The modules' signed statements, in response to this request, that they will not install the token."""
 
 
-CONSENT_TO_ABANDON_CODEC: Final[DocumentCodec[ConsentToAbandonDomainToken]] = DocumentCodec(
-    ConsentToAbandonDomainToken, "keystead release", 1
+CONSENT_TO_ABANDON_CODEC: Final[DocumentCodec[ConsentToAbandon]] = DocumentCodec(
+    ConsentToAbandon, "keystead release", 1
 )
 
 
@@ -90,12 +90,12 @@ def sign_consent_to_abandon_domain_token(
     key: IdentityKey,
     *,
     had_promised: bool,
-) -> ConsentToAbandonDomainToken:
+) -> ConsentToAbandon:
     """Sign a module's consent to abandon a pending domain token: its statement that it will not install the token.
 
     The consent must be stored durably before it is sent.
     """
-    unsigned = ConsentToAbandonDomainToken(domain, predecessor, abandonment, had_promised, module, b"")
+    unsigned = ConsentToAbandon(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(
         unsigned, signature=key.sign(DomainSeparationLabel.RELEASE, _encode_consent_for_signing(unsigned))
     )
@@ -118,7 +118,7 @@ def verify_consent_to_abandon_domain_token(
 
 
 def read_signer_id_from_consent(encoded: bytes) -> ModuleId:
-    """Return the id of the module that an encoded ConsentToAbandonDomainToken names as its signer.
+    """Return the id of the module that an encoded ConsentToAbandon names as its signer.
 
     The signature is not verified. Raises FormatError.
     """
@@ -206,7 +206,7 @@ def _verify_consents_to_abandon_token(
     return had_promised
 
 
-def _encode_consent_for_signing(release: ConsentToAbandonDomainToken) -> bytes:
+def _encode_consent_for_signing(release: ConsentToAbandon) -> bytes:
     abandonment = release.abandonment
     lost = join_length_prefixed(*abandonment.lost)
     return join_length_prefixed(
@@ -220,7 +220,7 @@ def _encode_consent_for_signing(release: ConsentToAbandonDomainToken) -> bytes:
     )
 
 
-class ConfirmationOfInstalledDomainToken(msgspec.Struct, frozen=True, array_like=True):
+class InstallationStatement(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has installed this token."""
 
     domain: Bytes32
@@ -229,19 +229,19 @@ class ConfirmationOfInstalledDomainToken(msgspec.Struct, frozen=True, array_like
     signature: bytes
 
 
-INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[ConfirmationOfInstalledDomainToken]] = DocumentCodec(
-    ConfirmationOfInstalledDomainToken, "keystead followed token", 1
+INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[InstallationStatement]] = DocumentCodec(
+    InstallationStatement, "keystead followed token", 1
 )
 
 
 def confirm_domain_token_is_installed(
     domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
-) -> ConfirmationOfInstalledDomainToken:
+) -> InstallationStatement:
     """Sign a module's confirmation that it has installed a version of the domain.
 
     ``token`` is the hash of the domain token that describes this version.
     """
-    return ConfirmationOfInstalledDomainToken(
+    return InstallationStatement(
         domain, token, member, key.sign(DomainSeparationLabel.FOLLOWED, join_length_prefixed(domain, token, member))
     )
 

@@ -51,7 +51,7 @@ class Permission(IntEnum):
 
 
 @unique
-class RootSecretStorageKind(IntEnum):
+class RootSlotKind(IntEnum):
     """Where the root secret that protects a module's private keys is stored. Numbers are never reused.
 
     The kind determines whether replacing a module's sealing key really destroys the previous key.
@@ -83,7 +83,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
     mldsa65: Annotated[bytes, Meta(min_length=1952, max_length=1952)]
     sealing: SealingKey
     """The public keys that the member's domain keys are sealed to."""
-    slot: RootSecretStorageKind
+    slot: RootSlotKind
     """Where the module stores the root secret that protects its private keys, as reported by the module."""
     role: MemberRole
 
@@ -97,7 +97,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
         name: str,
         identity: IdentityPublicKey,
         sealing: bytes,
-        slot: RootSecretStorageKind = RootSecretStorageKind.FILE,
+        slot: RootSlotKind = RootSlotKind.FILE,
         role: MemberRole = MemberRole.ACTIVE,
     ) -> "Member":
         """Create a member from its public keys."""
@@ -196,13 +196,13 @@ class SealingKeyStatus(IntEnum):
     """The module attested its destruction, and a quorum recorded that."""
 
 
-class SealingKeyRecord(msgspec.Struct, frozen=True, array_like=True):
+class Holder(msgspec.Struct, frozen=True, array_like=True):
     """A module's sealing key that could decrypt the domain keys of versions ``since`` to ``until`` (exclusive)."""
 
     module: Bytes16
     sealing: Bytes32
     """SHA-256 of the public key."""
-    slot: RootSecretStorageKind
+    slot: RootSlotKind
     since: Version
     until: Version = 0
     """0 while it is in use."""
@@ -233,7 +233,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     parameters: DomainSettings = DomainSettings()
     dropped: tuple[DroppedDomainKey, ...] = ()
     """In the order in which they were dropped."""
-    holders: tuple[SealingKeyRecord, ...] = ()
+    holders: tuple[Holder, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
     placement: DomainAttributes = DomainAttributes()
     """The encoding omits this field while it is empty (``omit_empty_field_from_state``)."""
@@ -293,13 +293,13 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @property
     def is_memory_only(self) -> bool:
         """Whether every member keeps its root secret only in memory. Stopping them all then loses the domain keys."""
-        return all(member.slot is RootSecretStorageKind.MEMORY for member in self.members)
+        return all(member.slot is RootSlotKind.MEMORY for member in self.members)
 
     def find_domain_key(self, key: DomainKeyId) -> DomainKeyEntry | None:
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def list_recipients_of_domain_key(self, key: DomainKeyId) -> tuple[SealingKeyRecord, ...]:
+    def list_recipients_of_domain_key(self, key: DomainKeyId) -> tuple[Holder, ...]:
         """Return every module public key that this domain key was ever encrypted to, including destroyed ones."""
         lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
         lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]
@@ -324,12 +324,12 @@ def omit_empty_field_from_state(fields: list[Any]) -> None:
         fields.pop()
 
 
-def check_sealing_key(sealing: bytes, slot: RootSecretStorageKind) -> None:
+def check_sealing_key(sealing: bytes, slot: RootSlotKind) -> None:
     """Raise ValueError if a module's public encryption key (sealing key) has the wrong size.
 
     Only a module whose root secret is in an HSM may append the HSM's RSA modulus to the key.
     """
-    sizes = (0, DEVICE_KEY_BYTES) if slot is RootSecretStorageKind.PKCS11 else (0,)
+    sizes = (0, DEVICE_KEY_BYTES) if slot is RootSlotKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_KEY_BYTES not in sizes:
         raise ValueError(f"the module's public encryption key has the wrong size: {len(sealing)} bytes")
 
@@ -339,7 +339,7 @@ def derive_operator_id(public: OperatorPublicKey) -> OperatorId:
     return OperatorId(hash_with_label(DomainSeparationLabel.OPERATOR_ID, public.to_wire())[:ID_SIZE])
 
 
-def compute_module_fingerprint(identity: IdentityPublicKey, sealing: bytes, slot: RootSecretStorageKind) -> str:
+def compute_module_fingerprint(identity: IdentityPublicKey, sealing: bytes, slot: RootSlotKind) -> str:
     """Return the fingerprint that operators compare before adding a module.
 
     It covers the module's public keys and its kind of root secret storage.

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, DroppedDomainKey, SealingKeyRecord, SealingKeyStatus, Version
+from keystead.core.domain.state import DomainState, DroppedDomainKey, Holder, SealingKeyStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_in_range
@@ -54,7 +54,7 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     head: Bytes32
     """SHA-256 of the encrypted key metadata that marks the key for shredding."""
     materials: tuple[DestroyedMaterial, ...]
-    holders: tuple[SealingKeyRecord, ...]
+    holders: tuple[Holder, ...]
     """Every module public key to which one of these domain keys was ever encrypted, in the order of the domain state.
     """
     given_up: str
@@ -63,7 +63,7 @@ class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     """
 
     @property
-    def sealing_keys_that_may_still_exist(self) -> tuple[SealingKeyRecord, ...]:
+    def sealing_keys_that_may_still_exist(self) -> tuple[Holder, ...]:
         """The sealing keys that may still exist. Shredding is complete if there are none.
 
         A sealing key is a security module's key pair. It can decrypt the domain keys that protected the key material.

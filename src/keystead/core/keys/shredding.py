@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedDomainKey, SealingKeyRecord, SealingKeyStatus
+from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedDomainKey, Holder, SealingKeyStatus
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, MARKER_MATERIAL_SENT_TO_OWNER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
 from keystead.core.replication.shared import get_region_to_notify_of_deleted_replica
@@ -59,7 +59,7 @@ class ShreddingProgress(msgspec.Struct, frozen=True):
     This includes domain keys that were added while a multi-Region primary key could still send the material here, or
     while it was stored as a pending version.
     """
-    holders: tuple[SealingKeyRecord, ...]
+    holders: tuple[Holder, ...]
     """Every module public key to which one of these domain keys was ever encrypted, in the order of the domain state.
     """
     awaited_region: Region | None
@@ -149,9 +149,7 @@ def list_domain_keys_in_range(state: DomainState, first: DomainKeyId, *last: Dom
     return tuple(found)
 
 
-def find_recipients_of_domain_keys(
-    state: DomainState, domain_keys: Iterable[KnownDomainKey]
-) -> tuple[SealingKeyRecord, ...]:
+def find_recipients_of_domain_keys(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[Holder, ...]:
     """Return the security modules' public keys that any of these domain keys was ever encrypted to, oldest first."""
     domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
     return tuple(
@@ -161,7 +159,7 @@ def find_recipients_of_domain_keys(
     )
 
 
-def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
+def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:
     """Whether these domain keys are dropped, and every private key that could decrypt them is replaced or destroyed."""
     dropped = all(isinstance(domain_key, DroppedDomainKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
@@ -180,7 +178,7 @@ def _get_existing_or_dropped_domain_key(state: DomainState, domain_key: DomainKe
 def _get_shredding_status(
     metadata: KeyMetadata,
     domain_keys_to_drop: Mapping[int, tuple[KnownDomainKey, ...]],
-    holders: tuple[SealingKeyRecord, ...],
+    holders: tuple[Holder, ...],
     awaited: Region | None,
 ) -> ShreddingStatus:
     if not metadata.shredded:
@@ -198,7 +196,7 @@ class ProgressOfSuspendingKey(msgspec.Struct, frozen=True):
     status: SuspensionStatus
     domain_keys: tuple[KnownDomainKey, ...]
     """The domain keys that may have sealed those copies; empty if the key is not suspended."""
-    holders: tuple[SealingKeyRecord, ...]
+    holders: tuple[Holder, ...]
     """Every module public key to which one of these domain keys was ever encrypted."""
 
 

@@ -28,7 +28,7 @@ a key database restored from a backup may lack the newest version.
 """
 
 
-class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
+class Amendment(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
     """The current values of everything about a stored object that can change without its content."""
 
     version: Literal[1] = 1
@@ -40,7 +40,7 @@ class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     seal: bytes = b""
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
-    def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataUpdate":
+    def with_data_key(self, new: StoredDataKey) -> "Amendment":
         """Return this record with a re-encrypted data key added at the front of ``data_keys``.
 
         One copy of the data key is kept for each older version of the same KMS key, because a key database restored
@@ -54,9 +54,9 @@ class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=Fals
         return replace(self, data_keys=(new, *former[: MAX_DATA_KEY_COPIES_PER_OBJECT - 1]))
 
 
-_codec: Final[StrictCodec[ObjectMetadataUpdate]] = StrictCodec(ObjectMetadataUpdate, "an amendment of a stored object")
-encode_metadata_update: Final = _codec.encode
-decode_metadata_update: Final = _codec.decode
+_codec: Final[StrictCodec[Amendment]] = StrictCodec(Amendment, "an amendment of a stored object")
+encode_amendment: Final = _codec.encode
+decode_amendment: Final = _codec.decode
 """Raises FormatError."""
 
 
@@ -65,7 +65,7 @@ def build_path_of_bucket_marker(bucket: str) -> str:
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
-def build_prefix_for_metadata_updates(name: ObjectName) -> str:
+def build_amendment_prefix(name: ObjectName) -> str:
     """Return the path prefix under which an object's metadata updates are stored.
 
     If ``name.key`` is empty, the prefix covers the whole bucket.
@@ -74,9 +74,9 @@ def build_prefix_for_metadata_updates(name: ObjectName) -> str:
     return f"{SYSTEM_BUCKET}/{METADATA_UPDATES_PREFIX}{name.bucket}/{digest}"
 
 
-def build_path_for_metadata_update(name: ObjectName, envelope: str) -> str:
+def build_amendment_path(name: ObjectName, envelope: str) -> str:
     """Return the path of the record that stores later changes to an object's metadata.
 
     The path includes a hash of the object's encryption header (``envelope``), which is unique to each upload.
     """
-    return build_prefix_for_metadata_updates(name) + sha256(envelope.encode()).hex()
+    return build_amendment_prefix(name) + sha256(envelope.encode()).hex()

@@ -47,7 +47,7 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return range(self.first_slot, self.first_slot + self.slots_per_period * self.periods)
 
 
-class AuthorizedCountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class CountPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that its bearer may get the counts of these events from an event reader."""
 
     module: ModuleIdField
@@ -71,8 +71,8 @@ class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """``keys`` covers only the events from this time on; 0 if it covers all periods."""
 
 
-SIGNED_COUNT_QUERY_CODEC: Final[SignedMessageCodec[AuthorizedCountQuery]] = SignedMessageCodec(
-    AuthorizedCountQuery, DomainSeparationLabel.EVENT_COUNT_PERMIT, "a permit to count events"
+SIGNED_COUNT_QUERY_CODEC: Final[SignedMessageCodec[CountPermit]] = SignedMessageCodec(
+    CountPermit, DomainSeparationLabel.EVENT_COUNT_PERMIT, "a permit to count events"
 )
 AUDIT_EVENT_COUNTS_CODEC: Final[StrictCodec[tuple[AuditTrailCounts, ...]]] = StrictCodec(
     tuple[AuditTrailCounts, ...], "counts from an event reader"

@@ -49,7 +49,7 @@ class EventPageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_EVENTS_PER_PAGE)]
 
 
-class AuthorizedLookupQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class LookupPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that the bearer may read this page of events."""
 
     module: ModuleIdField
@@ -72,8 +72,8 @@ class SignedAuditChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """
 
 
-LOOKUP_AUTHORIZATION_CODEC: Final[SignedMessageCodec[AuthorizedLookupQuery]] = SignedMessageCodec(
-    AuthorizedLookupQuery, DomainSeparationLabel.EVENT_PERMIT, "a permit to read events"
+LOOKUP_AUTHORIZATION_CODEC: Final[SignedMessageCodec[LookupPermit]] = SignedMessageCodec(
+    LookupPermit, DomainSeparationLabel.EVENT_PERMIT, "a permit to read events"
 )
 SIGNED_CHAIN_HEAD_CODEC: Final[SignedMessageCodec[SignedAuditChainHead]] = SignedMessageCodec(
     SignedAuditChainHead,

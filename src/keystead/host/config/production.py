@@ -281,7 +281,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     key_stores = [str(KEY_STORE_SERVICE_PUBLIC_KEY_FILE)] if choices.key_stores else []
     by_name: dict[str, msgspec.Struct] = {
         name: replace(
-            service_table.configure_module(name, _choose_root_secret_storage(name, choices), choices, paths),
+            service_table.configure_module(name, _choose_root_slot(name, choices), choices, paths),
             key_stores=key_stores,
         )
         for name in choices.modules
@@ -347,7 +347,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     }
 
 
-def _choose_root_secret_storage(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
+def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
     if module in choices.devices:
         return "pkcs11"
     return "memory" if choices.modules[module] else "file"

@@ -93,7 +93,7 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
 
     If the module uses an HSM, the service that accesses the HSM comes first.
     """
-    root_slot = service_names.detect_root_secret_storage(location.directory / name)
+    root_slot = service_names.detect_root_slot(location.directory / name)
     module = _prepare_process(
         name,
         service_names.SECURITY_MODULE,

@@ -58,7 +58,7 @@ MODULES_UNREACHABLE_ERROR: Final = RequestFailure(
 """The response to every request while no security module of the request's region can be reached."""
 
 
-class AuthenticationProofKey(msgspec.Struct, frozen=True):
+class Voucher(msgspec.Struct, frozen=True):
     """The means to prove authenticated requests to one region's modules: a MAC key and this service's session token."""
 
     prover: AuthenticationProofIssuer
@@ -167,7 +167,7 @@ class Authenticator:
         self,
         request: AuthenticationRequest,
         audience: OperatorId,
-        mac_keys: Mapping[str, AuthenticationProofKey],
+        mac_keys: Mapping[str, Voucher],
         now: int,
     ) -> AuthenticationSuccess | RequestFailure:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
@@ -207,7 +207,7 @@ class Authenticator:
         return AuthenticationSuccess(proof, mac_key.index, credential.holder.account, Region(region))
 
     def authenticate_kmip_client(
-        self, request: KmipRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
+        self, request: KmipRequest, audience: OperatorId, mac_keys: Mapping[str, Voucher], now: int
     ) -> AuthenticationSuccess | RequestFailure:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 

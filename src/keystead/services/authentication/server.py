@@ -22,8 +22,8 @@ from keystead.primitives.signatures import verify_ed25519
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     MODULES_UNREACHABLE_ERROR,
-    AuthenticationProofKey,
     Authenticator,
+    Voucher,
 )
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
@@ -48,10 +48,10 @@ class CachingMacKeyProvider:
         """``sessions`` has the session of each region. ``get_session_tokens`` lists the regions in the same order."""
         self._sessions = sessions
         self._cached: list[Session | None] = [None] * len(sessions)
-        self._mac_keys: dict[str, AuthenticationProofKey] = {}
+        self._mac_keys: dict[str, Voucher] = {}
         self._tokens = (b"",) * len(sessions)
 
-    def get_mac_keys_by_region(self) -> Mapping[str, AuthenticationProofKey]:
+    def get_mac_keys_by_region(self) -> Mapping[str, Voucher]:
         """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
@@ -60,9 +60,7 @@ class CachingMacKeyProvider:
             session = sessions.current_session
             if session is not self._cached[index]:
                 self._cached[index] = session
-                self._replace_key_for_region(
-                    region, None if session is None else _derive_authentication_proof_key(session, index)
-                )
+                self._replace_key_for_region(region, None if session is None else _build_voucher(session, index))
         return self._mac_keys
 
     def get_session_tokens(self) -> tuple[bytes, ...]:
@@ -73,7 +71,7 @@ class CachingMacKeyProvider:
         """
         return self._tokens
 
-    def _replace_key_for_region(self, region: Region, mac_key: AuthenticationProofKey | None) -> None:
+    def _replace_key_for_region(self, region: Region, mac_key: Voucher | None) -> None:
         self._mac_keys.pop(region, None)
         if mac_key is not None:
             self._mac_keys[region] = mac_key
@@ -81,16 +79,16 @@ class CachingMacKeyProvider:
         self._tokens = tuple(tokens_by_index.get(index, b"") for index in range(len(self._sessions)))
 
 
-def _derive_authentication_proof_key(session: Session, index: int) -> AuthenticationProofKey:
+def _build_voucher(session: Session, index: int) -> Voucher:
     with Secret.zeros(32) as key:
         derive_authentication_mac_key(session.key.view, key.view)
-        return AuthenticationProofKey(AuthenticationProofIssuer(key.view), session.operator_key_token, index)
+        return Voucher(AuthenticationProofIssuer(key.view), session.operator_key_token, index)
 
 
 class MacKeyProvider(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
-    def get_mac_keys_by_region(self) -> Mapping[str, AuthenticationProofKey]:
+    def get_mac_keys_by_region(self) -> Mapping[str, Voucher]:
         """Return each region's MAC key, which proves to the region's security modules that a request is authentic.
 
         Regions where this service has no session with the security modules are omitted.
@@ -99,7 +97,7 @@ class MacKeyProvider(Protocol):
     def get_session_tokens(self) -> tuple[bytes, ...]:
         """Return the tokens of this service's sessions with the security modules, one for each region.
 
-        A region's token is at the position given by ``AuthenticationProofKey.index``. It is ``b""`` if the region has
+        A region's token is at the position given by ``Voucher.index``. It is ``b""`` if the region has
         no session.
         """
 

@@ -58,8 +58,8 @@ from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     MODULES_UNREACHABLE_ERROR,
-    AuthenticationProofKey,
     SignatureVerifier,
+    Voucher,
 )
 from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.record_resealing import BucketRecordReencrypter
@@ -139,7 +139,7 @@ class StorageAuthorizer:
         """Number of requests since startup, by result: ``AUTHENTIC_VERDICT`` or the error code."""
 
     def authorize(
-        self, request: StorageRequest, audience: OperatorId, mac_keys: Mapping[str, AuthenticationProofKey], now: int
+        self, request: StorageRequest, audience: OperatorId, mac_keys: Mapping[str, Voucher], now: int
     ) -> S3AuthorizationSuccess | RequestFailure:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
@@ -297,7 +297,7 @@ class StorageAuthorizer:
         return decide
 
     def _build_allow_response(
-        self, verified: _VerifiedRequest, audience: OperatorId, mac_key: AuthenticationProofKey
+        self, verified: _VerifiedRequest, audience: OperatorId, mac_key: Voucher
     ) -> S3AuthorizationSuccess:
         """Return the response for an authorized S3 request, with the KMS requests it needs; raises ServiceError."""
         holder, bucket = verified.credential.holder, verified.bucket
@@ -357,7 +357,7 @@ class StorageAuthorizer:
         self,
         shared_claims: CallerClaims,
         request: key_requests.KmsApiRequest,
-        mac_key: AuthenticationProofKey,
+        mac_key: Voucher,
         now: int,
     ) -> AuthenticatedKmsRequest:
         claims = encode_caller_claims(replace(shared_claims, action=request.action))

@@ -108,7 +108,7 @@ def _consent_to_abandon_domain_token(module: SecurityModule, request: messages.R
 
 
 def _propose_new_sealing_key(module: SecurityModule, request: messages.MakeOffer, _now: int) -> Response:
-    return messages.ProposedSealingKeyResponse(module.membership.propose_sealing_key(request.dropping))
+    return messages.OfferResponse(module.membership.propose_sealing_key(request.dropping))
 
 
 def _attest_that_old_keys_are_destroyed(

@@ -13,12 +13,12 @@ from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
-from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, AuthorizedCountQuery, CountQuery
+from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, CountPermit, CountQuery
 from keystead.core.protocols.event_lookup import (
     HAS_ERROR_ATTRIBUTE,
     LOOKUP_AUTHORIZATION_CODEC,
-    AuthorizedLookupQuery,
     EventPageRequest,
+    LookupPermit,
 )
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import NONCE_BYTES, Greeting
@@ -150,12 +150,12 @@ class SecurityModule:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
             self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING)
-            return SIGNED_COUNT_QUERY_CODEC.encode(AuthorizedCountQuery(module, expires, wanted), sign)
+            return SIGNED_COUNT_QUERY_CODEC.encode(CountPermit(module, expires, wanted), sign)
         is_by_error = wanted.query.attribute == HAS_ERROR_ATTRIBUTE
         self.vault.permitted_level.require_at_least(
             event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING if is_by_error else accounts.MIN_FORMAT_LEVEL_FOR_EVENT_LOOKUP
         )
-        return LOOKUP_AUTHORIZATION_CODEC.encode(AuthorizedLookupQuery(module, expires, wanted), sign)
+        return LOOKUP_AUTHORIZATION_CODEC.encode(LookupPermit(module, expires, wanted), sign)
 
     def report_device_failure(self, reason: str) -> None:
         """Take the module out of service until its HSM responds again.

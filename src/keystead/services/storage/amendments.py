@@ -10,12 +10,12 @@ from typing import Final
 
 from keystead.core.objects.amendments import (
     MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES,
-    ObjectMetadataUpdate,
-    build_path_for_metadata_update,
+    Amendment,
+    build_amendment_path,
+    build_amendment_prefix,
     build_path_of_bucket_marker,
-    build_prefix_for_metadata_updates,
-    decode_metadata_update,
-    encode_metadata_update,
+    decode_amendment,
+    encode_amendment,
 )
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
@@ -43,7 +43,7 @@ class DamagedAmendment(ServiceError):
         )
 
 
-class MetadataUpdateStore:
+class AmendmentStore:
     """Stores the records of later changes to objects' metadata, for all buckets. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, cache: TtlCache, level: FormatLevelReader) -> None:
@@ -60,7 +60,7 @@ class MetadataUpdateStore:
         self._is_enabled = self._is_enabled or await self._read_format_level() >= MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
         return self._is_enabled
 
-    async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataUpdate | None, str]:
+    async def read(self, name: ObjectName, envelope: str) -> tuple[Amendment | None, str]:
         """Return the record of later changes to an object's metadata and its ETag, or ``(None, "")`` if none exists.
 
         ``envelope`` is the object's encryption header. The header is unique to each upload, so it tells apart objects
@@ -68,11 +68,11 @@ class MetadataUpdateStore:
         """
         if not await self.bucket_may_have_updates(name.bucket):
             return None, ""
-        content, etag = await self._store.get(build_path_for_metadata_update(name, envelope))
+        content, etag = await self._store.get(build_amendment_path(name, envelope))
         if not content and not etag:
             return None, ""
         try:
-            amendment = decode_metadata_update(content)
+            amendment = decode_amendment(content)
             for data_key in amendment.data_keys:
                 decode_any_blob(data_key.encrypted)
         except FormatError:
@@ -88,7 +88,7 @@ class MetadataUpdateStore:
         # objects would fall back to their original keys and tags.
         return bool(
             await self._cache.read(build_path_of_bucket_marker(bucket))
-        ) or await self._cache.prefix_has_objects(build_prefix_for_metadata_updates(ObjectName(bucket, "")))
+        ) or await self._cache.prefix_has_objects(build_amendment_prefix(ObjectName(bucket, "")))
 
     async def enable_for_bucket(self, bucket: str) -> bool:
         """Make every storage service check for metadata update records in a bucket, before the first is written.
@@ -106,13 +106,13 @@ class MetadataUpdateStore:
         self._cache.invalidate(marker)
         return True
 
-    async def write(self, name: ObjectName, envelope: str, amendment: ObjectMetadataUpdate, expected_etag: str) -> bool:
+    async def write(self, name: ObjectName, envelope: str, amendment: Amendment, expected_etag: str) -> bool:
         """Store a metadata update record if the current one has ``expected_etag``; return False on a conflict.
 
         An empty ``expected_etag`` means that the object must not have such a record yet.
         """
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
-        path, content = build_path_for_metadata_update(name, envelope), encode_metadata_update(amendment)
+        path, content = build_amendment_path(name, envelope), encode_amendment(amendment)
         for _ in range(_MAX_ATTEMPTS_TO_WRITE_METADATA - 1):
             try:
                 return await self._store.put(path, content, condition)
@@ -126,14 +126,14 @@ class MetadataUpdateStore:
                 return current == content
         return await self._store.put(path, content, condition)
 
-    async def list_paths_of_updates(self, name: ObjectName) -> tuple[str, ...]:
+    async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
         """Return the paths of the records that hold an object's metadata changes since its upload.
 
         If ``name.key`` is empty, the records of all objects in the bucket are listed.
         """
         if not await self.bucket_may_have_updates(name.bucket):
             return ()
-        prefix = quote_name(build_prefix_for_metadata_updates(name).partition("/")[2])
+        prefix = quote_name(build_amendment_prefix(name).partition("/")[2])
         return tuple(
             [
                 f"{SYSTEM_BUCKET}/{entry.text}"

@@ -18,7 +18,7 @@ from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.authentication import StorageRequest
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.authorization import RequestAuthorizer
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.buckets import BucketHandler
@@ -79,7 +79,7 @@ class StorageApplication:
     ) -> None:
         """``domain`` is the service's own host name; ``report`` is called for internal errors."""
         cache = TtlCache(store, clock)
-        records, amendments = BucketRecordStore(store, cache), MetadataUpdateStore(store, cache, level)
+        records, amendments = BucketRecordStore(store, cache), AmendmentStore(store, cache, level)
         key_provider = DataKeyProvider(authorization, keys, records)
         reader = ObjectReader(store, amendments)
         cached_level = FormatLevelCache(level, clock)

@@ -28,7 +28,7 @@ from keystead.core.objects.lock_validation import check_lock_configuration, chec
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.ceph_lifecycle import (
     check_rules_can_be_applied,
@@ -79,7 +79,7 @@ class BucketHandler:
         store: ObjectStore,
         key_provider: DataKeyProvider,
         records: BucketRecordStore,
-        amendments: MetadataUpdateStore,
+        amendments: AmendmentStore,
     ) -> None:
         self._store = store
         self._key_provider = key_provider
@@ -158,7 +158,7 @@ class BucketHandler:
         decision = request.decision.request
         if await self._has_versions(bucket):
             raise ServiceError("BucketNotEmpty", "The bucket you tried to delete is not empty")
-        amendment_paths = await self._amendments.list_paths_of_updates(request.parsed.target)
+        amendment_paths = await self._amendments.list_paths(request.parsed.target)
         uploads: set[str] = set()
         with suppress(ServiceError):  # if this fails, the daily cleanup finds the uploads' records
             uploads = await list_hashed_upload_ids(self._store, bucket)

@@ -13,18 +13,18 @@ from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
 from keystead.core.objects import data_keys
-from keystead.core.objects.amendments import ObjectMetadataUpdate
+from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.data_keys import DATA_KEY_TAG
 from keystead.core.objects.descriptions import check_tags
 from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.lifecycle_tags import LifecycleConflict, check_tag_change
 from keystead.services.storage.object_store import ObjectStore, require_success
-from keystead.services.storage.orphans import find_orphaned_metadata_updates
+from keystead.services.storage.orphans import find_orphaned_amendments
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.responses import build_encryption_headers, build_xml_response
 from keystead.services.storage.stored_objects import (
@@ -48,7 +48,7 @@ class ObjectMetadataHandler:
         store: ObjectStore,
         key_provider: DataKeyProvider,
         reader: ObjectReader,
-        amendments: MetadataUpdateStore,
+        amendments: AmendmentStore,
         clock: Clock,
     ) -> None:
         self._store = store
@@ -61,7 +61,7 @@ class ObjectMetadataHandler:
         """Re-encrypt an object's data key under another KMS key, or under the newest material of the same key."""
         target = request.parsed.target
 
-        async def rewrap_data_key(stored_object: StoredObject) -> ObjectMetadataUpdate:
+        async def rewrap_data_key(stored_object: StoredObject) -> Amendment:
             new = (await self._key_provider.reencrypt_data_key(request, stored_object.data_keys)).stored
             # The owner of the new key could make the version unreadable, which its lock is there to prevent.
             if new.key_arn != stored_object.data_key.key_arn and is_locked(
@@ -99,7 +99,7 @@ class ObjectMetadataHandler:
         """Replace the tags of an object, and return the headers of the response."""
         target, headers = request.parsed.target, {}
 
-        async def apply_tags(stored_object: StoredObject) -> ObjectMetadataUpdate:
+        async def apply_tags(stored_object: StoredObject) -> Amendment:
             headers.update(_get_version_id_header(stored_object))
             return replace(stored_object.state, tags=tags)
 
@@ -122,15 +122,15 @@ class ObjectMetadataHandler:
         )
 
     async def update_metadata(
-        self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[ObjectMetadataUpdate]]
-    ) -> ObjectMetadataUpdate:
+        self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[Amendment]]
+    ) -> Amendment:
         """Apply ``change`` to an object's tags, metadata and data key; store and return the resulting record.
 
         Retries if another request updates the metadata concurrently. If another request replaces the object, the update
         has no effect, as if it had happened before the replacement.
         """
 
-        async def attempt() -> ObjectMetadataUpdate:
+        async def attempt() -> Amendment:
             stored_object = await find()
             stored_object.response.close()
             amended = await change(stored_object)
@@ -147,7 +147,7 @@ class ObjectMetadataHandler:
 
         return await retry_on_conflict(attempt)
 
-    async def _recheck_tags(self, stored_object: StoredObject, amended: ObjectMetadataUpdate) -> None:
+    async def _recheck_tags(self, stored_object: StoredObject, amended: Amendment) -> None:
         """Check an object's new tags again after writing them, in case a lifecycle rule was added in the meantime.
 
         If the tags conflict with a rule, this restores the old tags and raises LifecycleConflict.
@@ -169,9 +169,7 @@ class ObjectMetadataHandler:
         scope = ObjectName(name.bucket, name.key)
         with suppress(ServiceError):
             await self._amendments.delete(
-                await find_orphaned_metadata_updates(
-                    self._store, scope, await self._amendments.list_paths_of_updates(scope)
-                )
+                await find_orphaned_amendments(self._store, scope, await self._amendments.list_paths(scope))
             )
 
 

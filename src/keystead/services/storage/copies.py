@@ -12,7 +12,7 @@ import aiohttp
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import ObjectMetadataUpdate
+from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.descriptions import (
     TAGGING_HEADER,
     format_tagging_header,
@@ -137,9 +137,7 @@ class CopyHandler(ObjectHandlerBase):
             response_headers["x-amz-copy-source-version-id"] = source_object.response.headers[VERSION_HEADER]
         return _build_copy_response(response.headers.get("ETag", ""), response.headers["Date"], response_headers)
 
-    async def _build_copy_metadata(
-        self, request: AuthorizedRequest, source_object: StoredObject
-    ) -> ObjectMetadataUpdate:
+    async def _build_copy_metadata(self, request: AuthorizedRequest, source_object: StoredObject) -> Amendment:
         """Return the data key, tags and metadata that the copy will have."""
         headers = request.parsed.headers
         keeps_tags = headers.get(f"{TAGGING_HEADER}-directive", "COPY").upper() != "REPLACE"
@@ -166,7 +164,7 @@ class CopyHandler(ObjectHandlerBase):
         )
 
 
-def _build_put_headers(state: ObjectMetadataUpdate) -> dict[str, str]:
+def _build_put_headers(state: Amendment) -> dict[str, str]:
     """Return the PutObject headers for a copy, given its tags and metadata.
 
     Raises ServiceError for a header that the object store may drop, because the copy would then fail authentication.

@@ -19,7 +19,7 @@ from keystead.core.ports import Randomness
 from keystead.errors import ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.format_level import FormatLevelCache
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.store_products import ObjectStoreSoftware
@@ -32,7 +32,7 @@ class EnvelopeBuilder:
     """Builds envelopes in the newest format that all storage services can read. Owned by one event loop."""
 
     def __init__(
-        self, store: ObjectStore, amendments: MetadataUpdateStore, level: FormatLevelCache, randomness: Randomness
+        self, store: ObjectStore, amendments: AmendmentStore, level: FormatLevelCache, randomness: Randomness
     ) -> None:
         self._store = store
         self._amendments = amendments

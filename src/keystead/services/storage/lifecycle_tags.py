@@ -13,14 +13,14 @@ from hashlib import md5
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_prefix_for_metadata_updates
+from keystead.core.objects.amendments import build_amendment_prefix
 from keystead.core.objects.data_keys import parse_tagging_document
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.lifecycle import TagFilter, find_tag_filters, group_filter_conditions
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.object_store import ObjectStore, StoreError, require_success
 from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_listings import LIST_OBJECT_VERSIONS_API, ObjectStoreListing
@@ -55,7 +55,7 @@ async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags
         )
 
 
-async def put_lifecycle_rules(store: ObjectStore, amendments: MetadataUpdateStore, bucket: str, rules: bytes) -> None:
+async def put_lifecycle_rules(store: ObjectStore, amendments: AmendmentStore, bucket: str, rules: bytes) -> None:
     """Replace a bucket's lifecycle rules.
 
     The object store evaluates rules against the tags that an object was uploaded with. Raises LifecycleConflict if a
@@ -73,20 +73,18 @@ async def put_lifecycle_rules(store: ObjectStore, amendments: MetadataUpdateStor
         raise
 
 
-async def _check_bucket(
-    store: ObjectStore, amendments: MetadataUpdateStore, bucket: str, filters: list[TagFilter]
-) -> None:
+async def _check_bucket(store: ObjectStore, amendments: AmendmentStore, bucket: str, filters: list[TagFilter]) -> None:
     if not filters:
         return
     # The name of an amendment has only a digest of the object's key, so the keys have to come from a listing of the
     # bucket.
-    amended = {name[: name.rindex("-") + 1] for name in await amendments.list_paths_of_updates(ObjectName(bucket, ""))}
+    amended = {name[: name.rindex("-") + 1] for name in await amendments.list_paths(ObjectName(bucket, ""))}
     if not amended:
         return
     reader = ObjectReader(store, amendments)
     for prefix in sorted({tag_filter.prefix for tag_filter in filters}):
         async for name in _list_versions(store, bucket, prefix):
-            if build_prefix_for_metadata_updates(name) in amended:
+            if build_amendment_prefix(name) in amended:
                 await _check_version_against_tag_filters(store, reader, filters, name)
 
 

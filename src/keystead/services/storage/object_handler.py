@@ -1,7 +1,7 @@
 """The base class of the handlers that read and write objects."""
 
 from keystead.core.ports import Randomness
-from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.changes import ObjectMetadataHandler
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.envelopes import EnvelopeBuilder
@@ -19,7 +19,7 @@ class ObjectHandlerBase:
         key_provider: DataKeyProvider,
         reader: ObjectReader,
         changes: ObjectMetadataHandler,
-        amendments: MetadataUpdateStore,
+        amendments: AmendmentStore,
         envelopes: EnvelopeBuilder,
         transfers: TransferLimiter,
         randomness: Randomness,

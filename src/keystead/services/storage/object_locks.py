@@ -3,7 +3,7 @@
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import ObjectMetadataUpdate
+from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.core.objects.lock_validation import check_legal_hold, check_retention
 from keystead.errors import ServiceError
@@ -63,7 +63,7 @@ class ObjectLockHandler(ObjectHandlerBase):
             await self._changes.update_metadata(name, lambda: self._reader.find(name, {}), _snapshot_metadata_headers)
 
 
-async def _snapshot_metadata_headers(stored_object: StoredObject) -> ObjectMetadataUpdate:
+async def _snapshot_metadata_headers(stored_object: StoredObject) -> Amendment:
     if stored_object.state.description is not None:
         return stored_object.state
     return replace(stored_object.state, description=stored_object.description, seal=stored_object.envelope.seal)

@@ -16,7 +16,7 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_path_for_metadata_update, build_prefix_for_metadata_updates
+from keystead.core.objects.amendments import build_amendment_path, build_amendment_prefix
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
@@ -46,9 +46,7 @@ class _Inconclusive(Exception):
     """The object store's responses do not prove anything."""
 
 
-async def find_orphaned_metadata_updates(
-    store: ObjectStore, scope: ObjectName, amendments: Collection[str]
-) -> set[str]:
+async def find_orphaned_amendments(store: ObjectStore, scope: ObjectName, amendments: Collection[str]) -> set[str]:
     """Return the metadata update records whose objects have certainly been deleted or overwritten.
 
     ``amendments`` contains the paths of the records to check. They must all belong to the object named by ``scope``, or
@@ -58,13 +56,13 @@ async def find_orphaned_metadata_updates(
     try:
         for kind in _LIST_APIS_TO_CONFIRM_DELETION:
             if candidates:
-                candidates -= await _find_metadata_updates_in_use(store, scope, kind, candidates)
+                candidates -= await _find_amendments_in_use(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
         return set()
     return candidates
 
 
-async def _find_metadata_updates_in_use(
+async def _find_amendments_in_use(
     store: ObjectStore, scope: ObjectName, kind: ListingApi, amendments: set[str]
 ) -> set[str]:
     """List the bucket once, and return the metadata update records whose objects may still exist."""
@@ -76,7 +74,7 @@ async def _find_metadata_updates_in_use(
     try:
         async with aclosing(_list_objects(store, scope, kind)) as objects:
             async for listed in objects:
-                undecided = by_key_prefix.get(build_prefix_for_metadata_updates(listed), set()) - owned
+                undecided = by_key_prefix.get(build_amendment_prefix(listed), set()) - owned
                 if undecided:
                     inspected += 1
                     if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
@@ -86,7 +84,7 @@ async def _find_metadata_updates_in_use(
                     break
     except StoreError as error:
         if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is LIST_OBJECT_VERSIONS_API:  # a store without versions
-            return await _find_metadata_updates_in_use(store, scope, LIST_OBJECTS_API, amendments)
+            return await _find_amendments_in_use(store, scope, LIST_OBJECTS_API, amendments)
         raise
     return owned
 
@@ -101,7 +99,7 @@ async def _filter_updates_by_object(store: ObjectStore, listed: ObjectName, amen
     metadata = response.headers.get(ENVELOPE_HEADER)
     if response.status != HTTPStatus.OK or not metadata:
         return amendments
-    return amendments & {build_path_for_metadata_update(listed, metadata)}
+    return amendments & {build_amendment_path(listed, metadata)}
 
 
 async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingApi) -> AsyncGenerator[ObjectName, None]:

@@ -9,7 +9,7 @@ import aiohttp
 import msgspec
 
 from keystead.core.objects import layout
-from keystead.core.objects.amendments import ObjectMetadataUpdate
+from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.data_keys import (
     DATA_KEY_TAG,
     ENVELOPE_HEADER,
@@ -26,7 +26,7 @@ from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import DamagedAmendment, MetadataUpdateStore
+from keystead.services.storage.amendments import AmendmentStore, DamagedAmendment
 from keystead.services.storage.object_store import (
     ObjectStore,
     StoreError,
@@ -71,7 +71,7 @@ class StoredObject(msgspec.Struct, frozen=True, gc=False):
     size: int
     """Size of the plaintext in bytes."""
     stored_size: int
-    state: ObjectMetadataUpdate
+    state: Amendment
     amendment_etag: str
     """Empty if the object has no amendment."""
 
@@ -126,7 +126,7 @@ async def retry_on_conflict(attempt: Callable[[], Awaitable[T]]) -> T:
 class ObjectReader:
     """Finds and reads the objects in the object store. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, amendments: MetadataUpdateStore) -> None:
+    def __init__(self, store: ObjectStore, amendments: AmendmentStore) -> None:
         self._store = store
         self._amendments = amendments
 
@@ -191,18 +191,16 @@ class ObjectReader:
             data_keys = (*data_keys, original_key)
         return StoredObject(name, response, original, data_keys, size, stored_size, state, revision)
 
-    async def _read_metadata_from_object_tags(
-        self, name: ObjectName, response: aiohttp.ClientResponse
-    ) -> ObjectMetadataUpdate:
+    async def _read_metadata_from_object_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> Amendment:
         """Return the tags and data key of an object that has no metadata update record.
 
         These are its original tags, and the re-encrypted data key that version 0.2.0 may have stored in a tag.
         """
         if response.headers.get(_TAG_COUNT_HEADER, "0") == "0":
-            return ObjectMetadataUpdate(tags={})
+            return Amendment(tags={})
         tags = await self._read_original_tags(name, response)
         newer = tags.pop(DATA_KEY_TAG, None)
-        return ObjectMetadataUpdate(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
+        return Amendment(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
 
     async def _read_original_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
         """Return the tags that the object store holds for the object version in ``response``.

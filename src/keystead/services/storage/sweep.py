@@ -17,7 +17,7 @@ from keystead.core.ports import Clock
 from keystead.errors import ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX, iter_bucket_names
 from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name
-from keystead.services.storage.orphans import find_orphaned_metadata_updates
+from keystead.services.storage.orphans import find_orphaned_amendments
 from keystead.services.storage.stored_listings import iter_object_listing_pages
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_hashed_upload_ids
 
@@ -42,7 +42,7 @@ class LeftoverMetadataCleaner:
         """Once a day, delete the leftover metadata of objects and uploads that no longer exist, until cancelled."""
         await asyncio.sleep(FIRST_SWEEP_DELAY_SECONDS)
         while True:
-            for sweep in (self.delete_orphaned_metadata_updates, self.sweep_uploads):
+            for sweep in (self.delete_orphaned_amendments, self.sweep_uploads):
                 try:
                     await sweep()
                 except ServiceError as error:
@@ -50,7 +50,7 @@ class LeftoverMetadataCleaner:
                         report(str(error))
             await asyncio.sleep(SWEEP_INTERVAL_SECONDS)
 
-    async def delete_orphaned_metadata_updates(self) -> None:
+    async def delete_orphaned_amendments(self) -> None:
         """Delete the metadata update records whose objects certainly no longer exist; raises ServiceError."""
         by_bucket: defaultdict[str, list[str]] = defaultdict(list)
         for key in await self._list_old_records(METADATA_UPDATES_PREFIX):
@@ -60,7 +60,7 @@ class LeftoverMetadataCleaner:
             for name in (
                 amendments
                 if is_gone
-                else await find_orphaned_metadata_updates(self._store, ObjectName(bucket, ""), amendments)
+                else await find_orphaned_amendments(self._store, ObjectName(bucket, ""), amendments)
             ):
                 await self._store.read("DELETE", name)
 

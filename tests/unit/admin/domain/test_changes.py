@@ -20,7 +20,7 @@ from keystead.core.domain.state import (
     DomainState,
     Member,
     MemberRole,
-    RootSecretStorageKind,
+    RootSlotKind,
     SealingKeyStatus,
 )
 from keystead.errors import ForbiddenError, FormatError
@@ -40,15 +40,15 @@ class DomainPeers(LocalServicesClient):
         """Return a module that is not in the domain."""
         return msgspec.structs.replace(make_domain_member(address), name=name)
 
-    def collect_proposed_sealing_keys(self, dropping: bytes) -> dict[bytes, bytes]:
+    def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the offers of the modules that answer."""
         ids = sorted(one.id for one in self.domain.state.members)
-        given = dict(zip(ids, self.domain.collect_proposed_sealing_keys(dropping), strict=True))
+        given = dict(zip(ids, self.domain.collect_offers(dropping), strict=True))
         return {module: offer for module, offer in given.items() if module not in self.silent}
 
-    def fetch_proposed_sealing_key(self, address: str) -> bytes:
+    def fetch_offer(self, address: str) -> bytes:
         """Return an offer."""
-        return self.collect_proposed_sealing_keys(b"")[bytes.fromhex(address)]
+        return self.collect_offers(b"")[bytes.fromhex(address)]
 
     def request_sealing_key_destruction(self, address: str) -> bytes:
         """Raise FormatError."""
@@ -77,7 +77,7 @@ def domain() -> ModuleDomain:
 def last_device(domain: ModuleDomain) -> tuple[DomainState, str]:
     """A domain of devices, and the name of the only member that was there before the domain key."""
     members = [
-        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11)
+        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSlotKind.PKCS11)
         for one in domain.state.members
     ]
     since = max(entry.added_version for entry in domain.state.domain_keys)

@@ -218,7 +218,7 @@ def test_a_drop_warns_about_recovery_members(recovery: list[str]) -> None:
     domain.recovery.update(recovery)
     old = domain.install_domain_key().replace_and_retire_domain_key()
     approved = APPROVED_REQUEST_CODEC.decode(
-        domain.make_approved_request(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+        domain.make_approved_request(DropDomainKey(old, domain.collect_offers(old), ()))
     )
     _, *warnings, last = preview_change(domain.state, change_request.CODEC.decode(approved.request)).warnings
     assert "root secrets are replaced" in last

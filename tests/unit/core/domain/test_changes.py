@@ -32,10 +32,10 @@ from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
     DomainKeyStatus,
     DomainSettings,
+    Holder,
     Member,
     MemberRole,
-    RootSecretStorageKind,
-    SealingKeyRecord,
+    RootSlotKind,
     SealingKeyStatus,
 )
 from keystead.errors import SignatureError, StateMismatch
@@ -89,11 +89,11 @@ def make_proposed_sealing_key(parties: Parties, name: str, **changed: object) ->
         "dropping": b"",
         "number": 1,
         "sealing": make_public_sealing_key(),
-        "slot": RootSecretStorageKind.PKCS11,
+        "slot": RootSlotKind.PKCS11,
         "member": make_module_identity(name).id,
         "key": make_module_identity(name).signing,
     }
-    return offer.PROPOSED_SEALING_KEY_CODEC.encode(offer.sign_proposed_sealing_key(**fields | changed))  # type: ignore[arg-type]
+    return offer.PROPOSED_SEALING_KEY_CODEC.encode(offer.sign_offer(**fields | changed))  # type: ignore[arg-type]
 
 
 def make_proposed_sealing_keys(parties: Parties, *names: str) -> tuple[bytes, ...]:
@@ -105,14 +105,14 @@ def make_proposed_sealing_keys(parties: Parties, *names: str) -> tuple[bytes, ..
     )
 
 
-def list_sealing_key_records(parties: Parties, name: str) -> list[SealingKeyRecord]:
+def list_holders(parties: Parties, name: str) -> list[Holder]:
     """Return a module's holder entries."""
     return [one for one in parties.state.holders if one.module == make_module_identity(name).id]
 
 
 def list_sealing_key_statuses(parties: Parties, name: str) -> list[SealingKeyStatus]:
     """Return the fates of a module's sealing keys."""
-    return [one.fate for one in list_sealing_key_records(parties, name)]
+    return [one.fate for one in list_holders(parties, name)]
 
 
 def make_recovery_member(name: str) -> Member:
@@ -157,7 +157,7 @@ def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -
     assert {one.sealing for one in state.members} == {
         offer.PROPOSED_SEALING_KEY_CODEC.decode(one).sealing for one in offers
     }
-    assert {one.slot for one in state.members} == {RootSecretStorageKind.PKCS11}
+    assert {one.slot for one in state.members} == {RootSlotKind.PKCS11}
     former = [one for one in state.holders if one.until == version]
     assert [one.fate for one in former] == [SealingKeyStatus.RENEWED] * 3
     assert set(state.list_recipients_of_domain_key(dropped)) == set(former)
@@ -427,9 +427,7 @@ INVALID_CHANGES: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     ),
     "a recovery that changes a slot": (
         "cannot change the sealing key",
-        lambda _: RecoverDomain(
-            (msgspec.structs.replace(make_domain_member(NAMES[0]), slot=RootSecretStorageKind.MEMORY),)
-        ),
+        lambda _: RecoverDomain((msgspec.structs.replace(make_domain_member(NAMES[0]), slot=RootSlotKind.MEMORY),)),
     ),
     "an attestation of nothing outstanding": (
         "left to mark as destroyed",
@@ -489,11 +487,11 @@ def test_proposed_sealing_keys_and_attestations_need_the_modules_own_signature(p
 
 def test_sealing_key_records_identify_keys_by_digest(parties: Parties) -> None:
     """Each entry has the key's SHA-256 and its slot."""
-    (entry,) = list_sealing_key_records(parties, "module-1")
-    assert entry == SealingKeyRecord(
+    (entry,) = list_holders(parties, "module-1")
+    assert entry == Holder(
         make_module_identity("module-1").id,
         sha256(make_domain_member("module-1").sealing),
-        RootSecretStorageKind.FILE,
+        RootSlotKind.FILE,
         0,
     )
 
@@ -501,7 +499,7 @@ def test_sealing_key_records_identify_keys_by_digest(parties: Parties) -> None:
 def move_domain_keys_to_devices(parties: Parties) -> None:
     """Let all members have their domain keys in devices."""
     members = tuple(
-        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11)
+        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSlotKind.PKCS11)
         for one in parties.state.members
     )
     parties.state = msgspec.structs.replace(parties.state, members=members)
@@ -519,7 +517,7 @@ def test_the_last_device_with_customers_keys_stays_until_a_rotation(parties: Par
     newcomer = msgspec.structs.replace(
         make_domain_member("module-4"),
         sealing=make_domain_member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
-        slot=RootSecretStorageKind.PKCS11,
+        slot=RootSlotKind.PKCS11,
     )
     move_domain_keys_to_devices(parties)
     apply_change_to_state(parties, AddMember(newcomer))
@@ -543,7 +541,7 @@ def test_a_lost_device_can_always_be_removed(parties: Parties) -> None:
     inside = msgspec.structs.replace(
         make_domain_member("module-4"),
         sealing=make_domain_member("module-4").sealing + bytes(DEVICE_KEY_BYTES),
-        slot=RootSecretStorageKind.PKCS11,
+        slot=RootSlotKind.PKCS11,
     )
     apply_change_to_state(parties, AddMember(inside))
     warned = []

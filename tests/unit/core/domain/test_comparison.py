@@ -18,7 +18,7 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.fingerprints import compute_host_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.state import Member, MemberRole, Operator, Permission, RootSecretStorageKind
+from keystead.core.domain.state import Member, MemberRole, Operator, Permission, RootSlotKind
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 
 ADA = make_person("ada")
@@ -52,7 +52,7 @@ TAMPERED_HOST_CHANGES: Mapping[str, AddHost] = {
             "ed25519": OTHER.ed25519,
             "mldsa65": OTHER.mldsa65,
             "sealing": OTHER.sealing,
-            "slot": RootSecretStorageKind.MEMORY,
+            "slot": RootSlotKind.MEMORY,
             "role": MemberRole.RECOVERY,
         }.items()
     },

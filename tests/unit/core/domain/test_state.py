@@ -8,7 +8,7 @@ import pytest
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddMember, AddOperator, DomainChange
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.state import DEVICE_KEY_BYTES, Operator, Permission, RootSecretStorageKind
+from keystead.core.domain.state import DEVICE_KEY_BYTES, Operator, Permission, RootSlotKind
 from keystead.core.domain.succession import apply_change_request
 from keystead.errors import FormatError, NoDomain
 from tests.simulators.parties import Parties, make_domain_member, make_module_identity, make_person, make_quorum_rule
@@ -48,18 +48,18 @@ INVALID_PARTY_CASES: dict[str, Callable[[], DomainChange]] = {
     "a name with a space": lambda: AddMember(msgspec.structs.replace(MEMBER, name="module 2")),
     "a name in two lines": lambda: AddMember(msgspec.structs.replace(MEMBER, name="module-2\n")),
     "no name": lambda: AddMember(msgspec.structs.replace(MEMBER, name="")),
-    "a short sealing key": lambda: _make_add_member_change(MEMBER.sealing[:-1], RootSecretStorageKind.FILE),
+    "a short sealing key": lambda: _make_add_member_change(MEMBER.sealing[:-1], RootSlotKind.FILE),
     "a device key without a device": lambda: _make_add_member_change(
-        MEMBER.sealing + bytes(DEVICE_KEY_BYTES), RootSecretStorageKind.FILE
+        MEMBER.sealing + bytes(DEVICE_KEY_BYTES), RootSlotKind.FILE
     ),
     "a short device key": lambda: _make_add_member_change(
-        MEMBER.sealing + bytes(DEVICE_KEY_BYTES - 1), RootSecretStorageKind.PKCS11
+        MEMBER.sealing + bytes(DEVICE_KEY_BYTES - 1), RootSlotKind.PKCS11
     ),
     "a short identity key": lambda: AddMember(msgspec.structs.replace(MEMBER, mldsa65=MEMBER.mldsa65[:-1])),
 }
 
 
-def _make_add_member_change(sealing: bytes, slot: RootSecretStorageKind) -> DomainChange:
+def _make_add_member_change(sealing: bytes, slot: RootSlotKind) -> DomainChange:
     changed = msgspec.structs.replace(MEMBER)
     msgspec.structs.force_setattr(changed, "sealing", sealing)
     msgspec.structs.force_setattr(changed, "slot", slot)

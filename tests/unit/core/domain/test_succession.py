@@ -23,9 +23,9 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.changes import apply_change
 from keystead.core.domain.domain_token import DomainToken, TokenBody
-from keystead.core.domain.offer import ProposedSealingKey
+from keystead.core.domain.offer import Offer
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
-from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainKeyEntry, Operator, Permission, RootSecretStorageKind
+from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainKeyEntry, Operator, Permission, RootSlotKind
 from keystead.errors import (
     FormatError,
     NotAMember,
@@ -384,7 +384,7 @@ def test_domain_keys_in_a_device_require_format_level_2(parties: Parties) -> Non
     """They refuse the longer sealing key, in whatever request."""
     joining = make_domain_member("module-3")
     inside = msgspec.structs.replace(
-        joining, sealing=joining.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11
+        joining, sealing=joining.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSlotKind.PKCS11
     )
     for change in (AddMember(inside), RecoverDomain((inside,))):
         assert get_required_format_level(approve_request(parties.make_change_request(change), *PEOPLE)) == 2
@@ -405,7 +405,7 @@ def test_a_change_cannot_leave_a_member_without_a_source_of_domain_keys() -> Non
     parties = Parties([owner], ["module-1"], QuorumRules(make_quorum_rule(1, owner)))
     (member,) = parties.state.members
     in_device = msgspec.structs.replace(
-        member, sealing=member.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSecretStorageKind.PKCS11
+        member, sealing=member.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSlotKind.PKCS11
     )
     state = msgspec.structs.replace(parties.state, members=(in_device,))
     request = change_request.CODEC.decode(parties.make_change_request(AddMember(make_domain_member("module-2"))))
@@ -417,4 +417,4 @@ def test_an_offer_with_an_rsa_key_needs_a_device() -> None:
     member = make_domain_member("module-1")
     sealing = member.sealing + bytes(DEVICE_KEY_BYTES)
     with pytest.raises(ValueError, match="wrong size"):
-        ProposedSealingKey(bytes(32), bytes(32), b"", 1, member.id, sealing, RootSecretStorageKind.FILE, b"")
+        Offer(bytes(32), bytes(32), b"", 1, member.id, sealing, RootSlotKind.FILE, b"")

@@ -18,7 +18,7 @@ from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.client_key_derivation import derive_public_key
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator, SignatureVerifier
+from keystead.services.authentication.authenticator import Authenticator, SignatureVerifier, Voucher
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -64,7 +64,7 @@ def authenticate_request(
     credentials: CredentialStore, request: AuthenticationRequest, now: int
 ) -> AuthenticationSuccess | RequestFailure:
     """Return the verdict on a request."""
-    voucher = AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 0)
+    voucher = Voucher(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 0)
     verdict = Authenticator(credentials, frozenset({REGION}), SystemRandomness()).authenticate(
         request, FRONT_END, {REGION: voucher}, now
     )

@@ -29,8 +29,8 @@ from keystead.primitives.digest import Mac
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.authenticator import (
     MODULES_UNREACHABLE_ERROR,
-    AuthenticationProofKey,
     Authenticator,
+    Voucher,
 )
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.front_end import split_headers
@@ -74,9 +74,9 @@ def make_signed_request(
     )
 
 
-def make_proof_keys() -> dict[str, AuthenticationProofKey]:
+def make_proof_keys() -> dict[str, Voucher]:
     """Return the voucher of one region, with a known proof key."""
-    return {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 3)}
+    return {REGION: Voucher(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 3)}
 
 
 def test_the_front_end_controls_only_some_condition_keys() -> None:
@@ -126,7 +126,7 @@ def test_a_cross_region_request_gets_a_proof_for_the_other_region_too() -> None:
     request = replace(request, other_region="us-west-2")
     assert authenticator.authenticate(request, FRONT_END, make_proof_keys(), now) == MODULES_UNREACHABLE_ERROR
     both = make_proof_keys() | {
-        "us-west-2": AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"the token of that region", 4)
+        "us-west-2": Voucher(AuthenticationProofIssuer(bytes(32)), b"the token of that region", 4)
     }
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
     assert isinstance(verdict, AuthenticationSuccess)
@@ -240,7 +240,7 @@ def test_a_proof_uses_the_proof_key_of_the_signing_region() -> None:
     """A voucher of another region is never used; without one of its own, a region is unavailable."""
     authenticator, credentials = make_authenticator()
     request, now = make_signed_request(credentials)
-    other = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"of another region", 0)
+    other = Voucher(AuthenticationProofIssuer(bytes(32)), b"of another region", 0)
     verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **make_proof_keys()}, now)
     assert isinstance(verdict, AuthenticationSuccess)
     assert verdict.voucher == 3

@@ -11,7 +11,7 @@ from keystead.core.protocols.authentication import AuthenticationSuccess, KmipRe
 from keystead.core.protocols.aws_json.kmip import GET_KMIP_OBJECT_OPERATION
 from keystead.core.protocols.proof import AuthenticationProofIssuer, read_unverified_claims
 from keystead.identifiers import AccountId, OperatorId, PrincipalArn, Region
-from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator
+from keystead.services.authentication.authenticator import Authenticator, Voucher
 from keystead.services.authentication.snapshot import AccessKeyHolder
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.services.authentication.test_identity_requests import Connection
@@ -26,7 +26,7 @@ def authenticate(fingerprint: bytes, action: str) -> AuthenticationSuccess | Req
     authenticator = Authenticator(credentials, frozenset({REGION}), SeededRandomness(1, "a"))
     request = KmipRequest(fingerprint, REGION, action, b"d" * 32, "192.0.2.7")
     return authenticator.authenticate_kmip_client(
-        request, AUDIENCE, {REGION: AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"", 0)}, 1
+        request, AUDIENCE, {REGION: Voucher(AuthenticationProofIssuer(bytes(32)), b"", 0)}, 1
     )
 
 

@@ -24,7 +24,7 @@ from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, OperatorId
 from keystead.primitives.digest import Mac
-from keystead.services.authentication.authenticator import AuthenticationProofKey, SignatureVerifier
+from keystead.services.authentication.authenticator import SignatureVerifier, Voucher
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -33,7 +33,7 @@ OWNER, STRANGER = AccountId("111111111111"), AccountId("222222222222")
 REGION = "us-east-1"
 STORAGE = OperatorId(b"storage service!")
 PROOF_KEY = bytes(range(32))
-PROOF_KEYS = {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"token", 0)}
+PROOF_KEYS = {REGION: Voucher(AuthenticationProofIssuer(PROOF_KEY), b"token", 0)}
 _BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
 ATTRIBUTES_HEADER = "x-amz-object-attributes"
 DATA_KEY = StoredDataKey(version=1, has_parts=False, region=REGION, account=AccountId("333333333333"), encrypted=_BLOB)

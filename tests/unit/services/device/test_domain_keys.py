@@ -11,8 +11,8 @@ import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember, RenewSealingKey
 from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC as OFFERS
-from keystead.core.domain.offer import sign_proposed_sealing_key
-from keystead.core.domain.state import MemberRole, RootSecretStorageKind
+from keystead.core.domain.offer import sign_offer
+from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols import device
 from keystead.core.protocols.aws_json.extension import HAND_OVER_KEY_OPERATION, REKEY_OPERATION, SUSPEND_KEY_OPERATION
@@ -73,7 +73,7 @@ def test_a_domain_with_devices_survives_rotation_and_drop(domain: DeviceDomain) 
     life.begin_session()
     answer = life.execute("Decrypt", life.kept, CiphertextBlob=base64.b64encode(life.ciphertexts[life.kept]).decode())
     assert base64.b64decode(answer["Plaintext"]) == SECRET_PLAINTEXT
-    assert {holder.slot for holder in domain.state.holders} == {RootSecretStorageKind.PKCS11}
+    assert {holder.slot for holder in domain.state.holders} == {RootSlotKind.PKCS11}
 
 
 def test_no_copy_of_disks_tokens_and_memory_opens_anything(domain: DeviceDomain) -> None:
@@ -165,8 +165,8 @@ def test_a_compromised_module_cannot_export_domain_keys(domain: DeviceDomain) ->
     assert isinstance(stranger.to_exception(), NotExportable)
     identity = host.module.identity
     own_key = identity.sealing.public_key + bytes(384)
-    offer = sign_proposed_sealing_key(
-        domain.state.domain, domain.hash, b"", 1, own_key, RootSecretStorageKind.PKCS11, identity.id, identity.signing
+    offer = sign_offer(
+        domain.state.domain, domain.hash, b"", 1, own_key, RootSlotKind.PKCS11, identity.id, identity.signing
     )
     answer = host.call(messages.Propose(domain.make_approved_request(RenewSealingKey(OFFERS.encode(offer)))))
     assert isinstance(answer, messages.ErrorResponse)

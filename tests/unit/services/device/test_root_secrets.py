@@ -11,7 +11,7 @@ import pytest
 from pkcs11 import Attribute
 from pkcs11.exceptions import AttributeValueInvalid
 
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.errors import DeviceUnavailable, NotKept, OperatorError
 from keystead.host.system import HostDisk
 from keystead.services.device.pin import PinFile
@@ -114,7 +114,7 @@ def test_a_module_reports_that_its_keys_are_in_a_device(hsm: UnreliableHsm, tmp_
     disk = MemoryDisk(RANDOMNESS)
     device = DirectDevice(make_token_keys(hsm, tmp_path, "identity"))
     first, again = (open_state_store(RootSecretsInHsm(Hsm(device)), disk, RANDOMNESS).identity for _ in range(2))
-    assert first.slot is RootSecretStorageKind.PKCS11
+    assert first.slot is RootSlotKind.PKCS11
     assert first.fingerprint == again.fingerprint
 
 

@@ -17,9 +17,9 @@ from keystead.core.protocols.event_lookup import (
     SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
     AuditTrailEvents,
-    AuthorizedLookupQuery,
     EventPageRequest,
     EventQuery,
+    LookupPermit,
     SignedAuditChainHead,
 )
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS
@@ -92,14 +92,12 @@ def forge_permits(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], byt
         "signed by a stranger": (
             NotAMember,
             LOOKUP_AUTHORIZATION_CODEC.encode(
-                AuthorizedLookupQuery(stranger.id, now + 1000, page), stranger.signing.sign_ed25519
+                LookupPermit(stranger.id, now + 1000, page), stranger.signing.sign_ed25519
             ),
         ),
         "signed by a stranger in the name of a module": (
             SignatureError,
-            LOOKUP_AUTHORIZATION_CODEC.encode(
-                AuthorizedLookupQuery(host.id, now + 1000, page), stranger.signing.sign_ed25519
-            ),
+            LOOKUP_AUTHORIZATION_CODEC.encode(LookupPermit(host.id, now + 1000, page), stranger.signing.sign_ed25519),
         ),
         "a module's signature of something else": (FormatError, statement),
         "nothing": (FormatError, b""),

@@ -62,7 +62,7 @@ def expect_success(host: ModuleHost, request: Request) -> Response:
 def make_drop_token(domain: ModuleDomain) -> bytes:
     """Return a token that drops the retired domain key."""
     old = domain.replace_and_retire_domain_key()
-    return domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+    return domain.propose(DropDomainKey(old, domain.collect_offers(old), ()))
 
 
 def test_a_dropped_domain_key_is_unrecoverable() -> None:
@@ -102,13 +102,13 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
 def test_a_sealing_key_is_proposed_once_for_each_predecessor() -> None:
     """A second request returns the same offer, also after a restart. The next state gets a new one."""
     domain = ModuleDomain().install_domain_key()
-    (first, second), again = domain.collect_proposed_sealing_keys(), domain.collect_proposed_sealing_keys()
+    (first, second), again = domain.collect_offers(), domain.collect_offers()
     assert (first, second) == again
     host = domain.hosts[0]
     host.start()
-    assert domain.collect_proposed_sealing_keys() == again
+    assert domain.collect_offers() == again
     domain.change(AddDomainKey())
-    later = [offer.PROPOSED_SEALING_KEY_CODEC.decode(one) for one in domain.collect_proposed_sealing_keys()]
+    later = [offer.PROPOSED_SEALING_KEY_CODEC.decode(one) for one in domain.collect_offers()]
     assert [one.number for one in later] == [2, 2]
     assert {one.predecessor for one in later} == {domain.hash}
     assert {one.sealing for one in later}.isdisjoint(
@@ -121,8 +121,8 @@ def test_a_proposed_sealing_key_is_for_one_change() -> None:
     domain = ModuleDomain().install_domain_key()
     host, old = domain.hosts[0], domain.state.newest_key_id
     first, second = expect_success(host, messages.MakeOffer()), expect_success(host, messages.MakeOffer(old))
-    assert isinstance(first, messages.ProposedSealingKeyResponse)
-    assert isinstance(second, messages.ProposedSealingKeyResponse)
+    assert isinstance(first, messages.OfferResponse)
+    assert isinstance(second, messages.OfferResponse)
     assert (
         offer.PROPOSED_SEALING_KEY_CODEC.decode(first.offer).sealing
         != offer.PROPOSED_SEALING_KEY_CODEC.decode(second.offer).sealing
@@ -157,7 +157,7 @@ def test_a_key_is_dropped_only_after_its_retirement() -> None:
     domain.clock.time -= 1
     host = domain.hosts[1]
     host.start()
-    early = domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+    early = domain.propose(DropDomainKey(old, domain.collect_offers(old), ()))
     assert is_refused(host, messages.PromiseSuccessor(early), TooEarly)
     domain.clock.time += 1
     assert isinstance(expect_success(host, messages.PromiseSuccessor(early)), messages.PromiseToInstallResponse)
@@ -171,7 +171,7 @@ def test_reinstating_a_key_resets_its_retirement() -> None:
     assert domain.replace_and_retire_domain_key() != old
     domain.clock.time -= 1
     again = domain.state.domain_keys[1].id
-    again = domain.propose(DropDomainKey(again, domain.collect_proposed_sealing_keys(again), ()))
+    again = domain.propose(DropDomainKey(again, domain.collect_offers(again), ()))
     assert is_refused(domain.hosts[0], messages.PromiseSuccessor(again), TooEarly)
 
 
@@ -343,7 +343,7 @@ def test_a_single_sealing_key_can_be_renewed() -> None:
     mine = domain.hosts[1].module.identity
     theirs = domain.hosts[0].module.identity
     answer = expect_success(domain.hosts[1], messages.MakeOffer())
-    assert isinstance(answer, messages.ProposedSealingKeyResponse)
+    assert isinstance(answer, messages.OfferResponse)
     domain.change(RenewSealingKey(answer.offer))
     assert domain.hosts[0].module.identity.sealing is theirs.sealing
     assert domain.hosts[1].module.identity.sealing is not mine.sealing

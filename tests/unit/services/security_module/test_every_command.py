@@ -93,8 +93,8 @@ class GovernedDomain:
         self.newcomer = ModuleHost("newcomer", domain, 11).member
         self.link = Operator.from_public_key("host-b", domain.keys[STRANGER].public_key, frozenset({Permission.LINK}))
         self.change_rules()
-        self.renewal = domain.collect_proposed_sealing_keys()[0]
-        self.offers = domain.collect_proposed_sealing_keys(self.get_domain_key(0))
+        self.renewal = domain.collect_offers()[0]
+        self.offers = domain.collect_offers(self.get_domain_key(0))
         attested = self.left.call(messages.AttestDestruction())
         assert isinstance(attested, messages.SealingKeysDestroyedResponse)
         self.attestation = attested.attestation

@@ -178,7 +178,7 @@ def test_a_receipt_names_who_can_open_a_recorded_import() -> None:
         assert isinstance(request_receipt_signature(domain, record), NotShredded)
         domain.change(RetireDomainKey(old))
         domain.clock.time += domain.state.parameters.retirement_ms
-        domain.change(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+        domain.change(DropDomainKey(old, domain.collect_offers(old), ()))
     body = receipts.verify_receipt(collect_receipt(domain, record), verify_domain_states(domain.genesis, domain.tokens))
     assert [holder.module for holder in body.sealing_keys_that_may_still_exist] == [left.identity.id]
 

@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from keystead.core.domain.change_request import RetireDomainKey
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.tokens.envelope import read_domain_key_id
 from tests.simulators.attacker import Attacker
 from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
@@ -63,7 +63,7 @@ def test_with_slots_in_memory_no_disk_image_recovers_the_key() -> None:
     assert life.old not in attacker.domain_keys
     assert life.read_shredding_status() == "SHRED_COMPLETE"
     assert {holder.slot for holder in life.domain.state.list_recipients_of_domain_key(life.old)} == {
-        RootSecretStorageKind.MEMORY
+        RootSlotKind.MEMORY
     }
     attacker.keys |= kept_before.keys
     attacker.attack()

@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.admin.objects.rewrap import _rewrap_version
-from keystead.core.objects.amendments import decode_metadata_update, encode_metadata_update
+from keystead.core.objects.amendments import decode_amendment, encode_amendment
 from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
 from keystead.core.objects.requests import ObjectName
-from keystead.services.storage.orphans import find_orphaned_metadata_updates
+from keystead.services.storage.orphans import find_orphaned_amendments
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import CONTENT, Installation, run_with_installation
@@ -56,7 +56,7 @@ async def send_with_fault(request, step, response):
     store.requests_until_fault, store.wrong_response = step, response
     headers = {KMS_KEY_HEADER: installation.second} if "rewrap" in request[1] else {}
     if request[0] == "SWEEP":
-        for name in await find_orphaned_metadata_updates(
+        for name in await find_orphaned_amendments(
             store, ObjectName("bucket", request[1]), list_amendments(installation)
         ):
             del store.entries[name]
@@ -152,8 +152,8 @@ def test_a_change_is_repeated_if_it_lost_a_race_against_an_identical_amendment()
 
 
 def damage_data_key(content):
-    amendment = decode_metadata_update(content)
-    return encode_metadata_update(replace(amendment, data_keys=(replace(amendment.data_keys[0], encrypted=b"x"),)))
+    amendment = decode_amendment(content)
+    return encode_amendment(replace(amendment, data_keys=(replace(amendment.data_keys[0], encrypted=b"x"),)))
 
 
 @pytest.mark.parametrize("damage", [lambda _: b"", lambda content: content[:-1], damage_data_key])

@@ -66,7 +66,7 @@ class Records:
 class NoAmendments:
     """What a bucket has whose objects nobody changed."""
 
-    async def list_paths_of_updates(self, _name):
+    async def list_paths(self, _name):
         return ()
 
     async def delete(self, paths):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, decode_metadata_update
+from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, decode_amendment
 from keystead.core.objects.data_keys import (
     DATA_KEY_TAG,
     ENVELOPE_HEADER,
@@ -126,7 +126,7 @@ def test_a_data_key_in_a_tag_still_counts():
     async def scenario(one):
         await one.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: one.second})
         (amended,) = (name for name in one.store.entries if "/amendments/" in name)
-        newer = decode_metadata_update(one.store.entries.pop(amended).content).data_keys[0]
+        newer = decode_amendment(one.store.entries.pop(amended).content).data_keys[0]
         entry = one.store.entries["bucket/old"]
         one.store.entries["bucket/old"] = replace(entry, tags={"a": "b", DATA_KEY_TAG: newer.encode()})
         del one.keys.versions[one.first]

@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedDomainKey, SealingKeyRecord
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedDomainKey, Holder
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
     DAY_MS,
@@ -170,7 +170,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedDomainKey) -> ext
     return "RETIRED" if domain_key.status is DomainKeyStatus.RETIRED else "ACTIVE"
 
 
-def describe_sealing_key_for_response(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
+def describe_sealing_key_for_response(holder: Holder) -> extension.HolderOfDomainKey:
     """Describe a sealing key, the key pair with which a security module receives domain keys, for an API response."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),

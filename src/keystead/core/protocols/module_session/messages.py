@@ -13,7 +13,7 @@ import msgspec
 
 from keystead.core import encoding
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
@@ -108,7 +108,7 @@ class AdoptGenesis(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class MakeOffer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Requests a new sealing key of a member, for the next domain token. Response: ProposedSealingKeyResponse."""
+    """Requests a new sealing key of a member, for the next domain token. Response: OfferResponse."""
 
     dropping: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
     """The domain key that the next token drops; empty if there is none."""
@@ -309,7 +309,7 @@ class ModulePublicKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag
     ed25519: encoding.Bytes32
     mldsa65: bytes
     sealing: bytes
-    slot: RootSecretStorageKind
+    slot: RootSlotKind
     fingerprint: str
 
 
@@ -363,7 +363,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
         return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.number, Refusal)(self.detail)
 
 
-class ProposedSealingKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class OfferResponse(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """The module's signed offer of a new sealing key, whose private key it has stored durably."""
 
     offer: bytes
@@ -546,7 +546,7 @@ Response: TypeAlias = (
     | PromiseToInstallResponse
     | DomainTokenInstalledResponse
     | ConsentToAbandonResponse
-    | ProposedSealingKeyResponse
+    | OfferResponse
     | SealingKeysDestroyedResponse
     | ShreddingReceiptResponse
     | KeysDueForDeletionResponse

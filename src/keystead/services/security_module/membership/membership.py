@@ -196,7 +196,7 @@ class Membership:
         record, current = self._get_record_and_current_domain()
         updated, key = make_sealing_key_proposal(self._state_store, record, current, dropping, self._randomness)
         if key is not None:
-            self._state_store.save_proposed_sealing_key(key, updated)
+            self._state_store.save_offer(key, updated)
         return updated.offer
 
     def install_token(

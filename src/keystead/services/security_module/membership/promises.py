@@ -16,10 +16,10 @@ import msgspec
 from keystead.core.domain import domain_token, promise, release, succession
 from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC as OFFERS
-from keystead.core.domain.offer import sign_proposed_sealing_key
+from keystead.core.domain.offer import sign_offer
 from keystead.core.domain.promise import get_members_needed_to_install_token
 from keystead.core.domain.release import (
-    ConsentToAbandonDomainToken,
+    ConsentToAbandon,
     ProofOfAbandonedDomainToken,
     verify_domain_token_was_abandoned,
 )
@@ -142,7 +142,7 @@ def make_sealing_key_proposal(
             )
     key = RecipientKey.generate(randomness)
     number = record.offers + 1
-    signed = sign_proposed_sealing_key(
+    signed = sign_offer(
         current.state.domain,
         current.hash,
         dropping,
@@ -209,8 +209,8 @@ def _reject_abandoned_domain_token(record: MembershipRecord, token_hash: bytes) 
         raise Abandoned("the module has released the token, or has proof that it is abandoned")
 
 
-def _find_consents_to_abandon_token(record: MembershipRecord, token_hash: bytes) -> list[ConsentToAbandonDomainToken]:
-    releases: Iterable[ConsentToAbandonDomainToken] = map(release.CONSENT_TO_ABANDON_CODEC.decode, record.releases)
+def _find_consents_to_abandon_token(record: MembershipRecord, token_hash: bytes) -> list[ConsentToAbandon]:
+    releases: Iterable[ConsentToAbandon] = map(release.CONSENT_TO_ABANDON_CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 

@@ -5,7 +5,7 @@ They never leave the device, and are deleted there.
 
 from collections.abc import Mapping
 
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.errors import DeviceUnavailable
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
 
@@ -13,7 +13,7 @@ from keystead.services.security_module.device import Hsm, HsmKeyHandle
 class RootSecretsInHsm:
     """Stores the module's root secrets in an HSM, as one key for each generation."""
 
-    kind = RootSecretStorageKind.PKCS11
+    kind = RootSlotKind.PKCS11
 
     def __init__(self, device: Hsm) -> None:
         """Use this device, also for the domain keys if it is configured to have them."""

@@ -10,7 +10,7 @@ change of this pair has a *revision* number. An escrow that stores a new revisio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.ports import Randomness
 from keystead.errors import NoKeeper
 from keystead.primitives.secret import Secret
@@ -26,7 +26,7 @@ class RootSecretsInMemory:
     Owned by the event loop.
     """
 
-    kind = RootSecretStorageKind.MEMORY
+    kind = RootSlotKind.MEMORY
     device = None
 
     def __init__(

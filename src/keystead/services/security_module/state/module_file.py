@@ -18,7 +18,7 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION_NUMBER_BYTES, RootSecretStorage
+from keystead.services.security_module.state.root_slot import GENERATION_NUMBER_BYTES, RootSlot
 
 FILE_NAME: Final = "module.sealed"
 _FORMAT_BYTE: Final = b"\x01"
@@ -67,7 +67,7 @@ class EncryptedStateFile:
     After startup, only one generation of the root secret exists.
     """
 
-    def __init__(self, slot: RootSecretStorage, disk: Disk, randomness: Randomness) -> None:
+    def __init__(self, slot: RootSlot, disk: Disk, randomness: Randomness) -> None:
         """Select the file's root secret; raises OperatorError if it is missing."""
         self._slot = slot
         self._disk = disk

@@ -9,7 +9,7 @@ replacement.
 from collections.abc import Iterator, Mapping
 from typing import Final, Protocol
 
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import ForbiddenError, OperatorError, SealError
 from keystead.primitives.labels import DomainSeparationLabel
@@ -28,10 +28,10 @@ _CIPHERTEXT_OFFSET_IN_FILE: Final = _PASSPHRASE_FILE_HEADER_BYTES + NONCE_BYTES
 _PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET_IN_FILE + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
 
-class RootSecretStorage(Protocol):
+class RootSlot(Protocol):
     """Stores the root secret that encrypts a module's file. Successive secrets are numbered by generation."""
 
-    kind: RootSecretStorageKind
+    kind: RootSlotKind
     """The kind of storage. Receipts for shredded keys report it."""
 
     @property
@@ -66,7 +66,7 @@ class RootSecretsInFiles:
     An old image of the disk still contains destroyed secrets.
     """
 
-    kind = RootSecretStorageKind.FILE
+    kind = RootSlotKind.FILE
     are_old_secrets_erased = True
     device = None
 
@@ -126,7 +126,7 @@ class PassphraseProtectedRootSecrets:
     Anyone with an old copy of the files and the passphrase still has the destroyed secrets.
     """
 
-    kind = RootSecretStorageKind.FILE
+    kind = RootSlotKind.FILE
     are_old_secrets_erased = True
     device = None
 

@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.core.domain.state import (
     DomainState,
-    RootSecretStorageKind,
+    RootSlotKind,
     compute_module_fingerprint,
     derive_module_id,
     omit_empty_field_from_state,
@@ -23,7 +23,7 @@ from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.state.module_file import EncryptedStateFile
-from keystead.services.security_module.state.root_slot import RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSlot
 
 _SEALING_KEY_OFFSET: Final = signatures.PRIVATE_KEY_BYTES
 _PROPOSED_SEALING_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
@@ -40,7 +40,7 @@ class ModuleIdentity:
     """The identity key, which signs as this module. It never changes."""
     sealing: RecipientKey = field(repr=False)
     """The key that opens data sealed to this module. It is replaced when a domain key is dropped."""
-    slot: RootSecretStorageKind
+    slot: RootSlotKind
     """Where the root secret that encrypts both keys is stored: in a file, in memory or in an HSM."""
     device: Hsm | None = field(default=None, repr=False)
     """The device that holds the module's domain keys; None if they are in memory."""
@@ -149,7 +149,7 @@ class StateStore:
         """Durably replace the membership record. The module's private keys are unchanged."""
         self._write(self.identity, self.offered_key, record)
 
-    def save_proposed_sealing_key(self, offered: RecipientKey, record: MembershipRecord) -> None:
+    def save_offer(self, offered: RecipientKey, record: MembershipRecord) -> None:
         """Store a newly proposed sealing key together with the updated membership record."""
         self._write(self.identity, offered, record)
 
@@ -190,7 +190,7 @@ class StateStore:
         self._write(self.identity, self.offered_key, self.record)
 
 
-def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness) -> StateStore:
+def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> StateStore:
     """Open the module's state. At the first start, generate an identity and store it.
 
     Raises OperatorError if the state is damaged or incomplete: a module never replaces a lost identity by itself.
@@ -214,7 +214,7 @@ def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness
     return state_store
 
 
-def _decode_state(file: EncryptedStateFile, content: Secret, slot: RootSecretStorage) -> StateStore:
+def _decode_state(file: EncryptedStateFile, content: Secret, slot: RootSlot) -> StateStore:
     signing = IdentityKey.from_secret(Secret.from_buffer(content.view[:_SEALING_KEY_OFFSET]))
     sealing = RecipientKey.from_secret(
         Secret.from_buffer(content.view[_SEALING_KEY_OFFSET:_PROPOSED_SEALING_KEY_OFFSET])

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.core.protocols.module_session import messages, work
@@ -42,11 +42,11 @@ from keystead.core.protocols.module_session.messages import (
     MakeOffer,
     ModulePublicKeysResponse,
     Negotiate,
+    OfferResponse,
     PendingReplicationResponse,
     PromiseSuccessor,
     PromiseToInstallResponse,
     Propose,
-    ProposedSealingKeyResponse,
     ReadAlarm,
     ReadDiskSpace,
     ReadPromised,
@@ -119,12 +119,12 @@ REQUESTS: list[Request] = [
 RESPONSES: list[Response] = [
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
-    ModulePublicKeysResponse(bytes(32), b"mldsa", b"sealing", RootSecretStorageKind.FILE, "fingerprint"),
+    ModulePublicKeysResponse(bytes(32), b"mldsa", b"sealing", RootSlotKind.FILE, "fingerprint"),
     GenesisSignatureResponse(b"signature"),
     DomainTokenResponse(b"token"),
     PromiseToInstallResponse(b"promise"),
     ConsentToAbandonResponse(b"release"),
-    ProposedSealingKeyResponse(b"offer"),
+    OfferResponse(b"offer"),
     SealingKeysDestroyedResponse(b"attestation"),
     ShreddingReceiptResponse(b"body", b"signature"),
     KeysDueForDeletionResponse((b"statement", b"")),

@@ -85,7 +85,7 @@ class RotationScenario:
 
     async def drop(self, key: DomainKeyId) -> None:
         """Drop a domain key at every member."""
-        await self.install(DropDomainKey(key, self.world.domain.collect_proposed_sealing_keys(key), ()))
+        await self.install(DropDomainKey(key, self.world.domain.collect_offers(key), ()))
 
     def wait_for_session_expiry(self) -> None:
         """Wait until sessions under the old domain key have expired."""

@@ -413,7 +413,7 @@ def test_a_stored_membership_is_verified_at_the_start() -> None:
 @pytest.mark.parametrize(("field", "forge"), [("genesis", forge_genesis), ("token", forge_token)])
 def test_a_module_verifies_its_own_state_when_it_starts(field, forge) -> None:
     (host,) = ModuleDomain(1).install_domain_key().hosts
-    store = open_state_store(host.open_root_secret_storage(), host.disk, host.randomness)
+    store = open_state_store(host.open_root_slot(), host.disk, host.randomness)
     store.save(msgspec.structs.replace(store.record, **{field: forge(getattr(store.record, field))}))
     with pytest.raises(OperatorError, match="signature does not verify"):
         host.start()

@@ -8,7 +8,7 @@ import pytest
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import list_state_warnings, preview_change
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddDomainKey, DropDomainKey, RemoveMember
-from keystead.core.domain.state import RootSecretStorageKind
+from keystead.core.domain.state import RootSlotKind
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.root_escrow import (
     REQUEST_CODEC,
@@ -48,7 +48,7 @@ def domain() -> MemorySlotDomain:
 def make_drop_token(domain: ModuleDomain) -> bytes:
     """Return the token that drops the retired domain key."""
     old = domain.replace_and_retire_domain_key()
-    return domain.propose(DropDomainKey(old, domain.collect_proposed_sealing_keys(old), ()))
+    return domain.propose(DropDomainKey(old, domain.collect_offers(old), ()))
 
 
 def test_modules_restart_one_after_the_other(domain: MemorySlotDomain) -> None:
@@ -58,7 +58,7 @@ def test_modules_restart_one_after_the_other(domain: MemorySlotDomain) -> None:
         host.start()
         domain.change(AddDomainKey())
     assert [host.member for host in domain.hosts] == before
-    assert {member.slot for member in before} == {RootSecretStorageKind.MEMORY}
+    assert {member.slot for member in before} == {RootSlotKind.MEMORY}
     assert FrontEnd(domain, 1).create()
 
 
@@ -117,7 +117,7 @@ def test_a_power_cut_during_a_drop_loses_nothing(domain: MemorySlotDomain) -> No
 
 def list_generations(host: ModuleHost) -> Iterable[int]:
     """Return the generations of the module's root secrets."""
-    return (host.slot if isinstance(host, MemorySlotHost) else host.open_root_secret_storage()).load_secrets()
+    return (host.slot if isinstance(host, MemorySlotHost) else host.open_root_slot()).load_secrets()
 
 
 @pytest.mark.parametrize("kind", [MemorySlotDomain, ModuleDomain])
