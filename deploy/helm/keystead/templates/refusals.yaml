@@ -12,7 +12,7 @@
 {{- fail (printf "the domain was founded with %d modules: add --set modules.count=%d" $modules $modules) }}
 {{- end }}
 {{- if and (eq (int $.Values.authentication.replicas) 2) (not (hasKey . "authentication-1.toml")) }}
-{{- fail "the domain was founded with one authentication service: add --set authentication.replicas=1, and see \"Upgrade from version 0.2\" in docs/how-to/kubernetes.md" }}
+{{- fail "the domain was founded with one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
 {{- end }}
 {{- $configMaps := int (get . "domain-size.json" | default "{}" | fromJson).config_maps }}
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
@@ -42,6 +42,6 @@
 {{- $former := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s-0" $name) }}
 {{- $present := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s" $name) }}
 {{- if or (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) (and $former (not $present)) }}
-{{- fail "the modules of version 0.2 need their volumes under new names: see \"Upgrade from version 0.2\" in docs/how-to/kubernetes.md" }}
+{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
 {{- end }}
 {{- end }}
