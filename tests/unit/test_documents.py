@@ -28,6 +28,12 @@ PATH_TO_PRODUCTION = (
     "docs/how-to/upgrade.md",
 )
 MAX_WORDS_TO_PRODUCTION = 6_000
+MANUAL_PAGES = [
+    page
+    for page in sorted((ROOT / "docs").rglob("*.md"))
+    if page.parent.name != "adr" and page.name not in {"upgrade.md", "breaking-changes.md"}
+]
+OLD_VERSION = re.compile(r"\b(?:[Vv]ersion|[Rr]elease|Keystead|upgrade from)\s+0\.\d\b")
 
 
 def strip_fenced_code(text: str) -> str:
@@ -79,6 +85,12 @@ def test_the_path_from_the_readme_to_production_is_short() -> None:
     """Counts every page that a reader must open on the way, in full."""
     assert set(PATH_TO_PRODUCTION[1:3]) <= set(LINK.findall((ROOT / "README.md").read_text()))
     assert sum(len((ROOT / page).read_text().split()) for page in PATH_TO_PRODUCTION) <= MAX_WORDS_TO_PRODUCTION
+
+
+@pytest.mark.parametrize("page", MANUAL_PAGES, ids=lambda path: str(path.relative_to(ROOT)))
+def test_only_the_pages_about_upgrades_mention_old_versions(page: Path) -> None:
+    """The rest of the manual describes the current version."""
+    assert OLD_VERSION.findall(strip_code(page.read_text())) == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)
