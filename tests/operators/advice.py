@@ -91,9 +91,9 @@ class Operator:
 
     def _check_for_harm(self, command: str, output: str, before: dict[bytes, str]) -> None:
         for blob, outcome in self.host.try_to_decrypt(self.expected).items():
-            if before[blob] == READABLE:
-                assert outcome in {READABLE, self.expected[blob]}, f"{command} made a ciphertext unreadable: {outcome}"
-            elif outcome == READABLE and self.expected[blob] == REVOKED:
+            if before[blob] == READABLE and outcome not in {READABLE, self.expected[blob]}:
+                self.host.require_outcomes({blob: self.expected[blob]}, f"{command} must do no harm")
+            elif before[blob] != READABLE and outcome == READABLE and self.expected[blob] == REVOKED:
                 assert "repeat the lost changes" in output, f"{command} silently undid a revocation"
                 self.expect(blob, READABLE)
 
@@ -109,7 +109,7 @@ class Operator:
         """Follow the advice of ``status`` until it has none."""
         for _ in range(_MAX_ADVISED_COMMANDS):
             if not self.follow_first_advice():
-                assert self.host.try_to_decrypt(self.expected) == self.expected, "status is healthy, but keys are wrong"
+                self.host.require_outcomes(self.expected, "status is healthy")
                 return
         message = "following the advice does not end in a healthy status"
         raise AssertionError(message)
@@ -167,8 +167,10 @@ class Operator:
         try:
             empty.run(self._fill_in_placeholders(self.format_restore_command(status, empty.data)))
             empty.start()
-            assert empty.wait_for_modules()["healthy"]
-            assert empty.try_to_decrypt(promised) == promised
+            empty.wait_for_modules()
+            empty.require_outcomes(promised, "the restore succeeded")
+            status = empty.read_status()
+            assert status["healthy"], status["problems"]
         except AssertionError as error:
             error.add_note("status promised this restore")
             raise

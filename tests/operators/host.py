@@ -67,7 +67,8 @@ class Host:
         self.changed_at = time.monotonic()
         self._log_size_at_start = len(self._read_whole_log())
         self.service = Service(self.data, environment=self._build_environment())
-        self.kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
+        self.kms = self.service.create_client()
+        self._impatient_kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         print(f"started {self.data.name}")  # noqa: T201
 
     def _build_environment(self) -> dict[str, str]:
@@ -77,14 +78,9 @@ class Host:
         }
         return environment | ({"PYTHONPATH": _SOURCE} if _SOURCE else {})
 
-    def wait_for_modules(self) -> dict:
-        """Return the status once all modules have the newest domain. Until then, some reject requests."""
-
-        def read_if_live():
-            status = self.read_status()
-            return {module["state"] for module in status["modules"]} == {"live"} and status
-
-        return wait_until(read_if_live)
+    def wait_for_modules(self) -> None:
+        """Wait until all modules have the newest domain. Until then, some reject requests."""
+        wait_until(lambda: {module["state"] for module in self.read_status()["modules"]} == {"live"})
 
     def stop(self) -> None:
         if self.service is not None:
@@ -141,7 +137,13 @@ class Host:
         return json.loads(self.run(f"keystead status --json --data {self.data}", check=False).stdout)
 
     def try_to_decrypt(self, ciphertexts) -> dict[bytes, str]:
-        return {blob: get_outcome(self.kms.decrypt, CiphertextBlob=blob) for blob in ciphertexts}
+        return {blob: get_outcome(self._impatient_kms.decrypt, CiphertextBlob=blob) for blob in ciphertexts}
+
+    def require_outcomes(self, expected: dict[bytes, str], claim: str) -> None:
+        """Decrypt with the SDK's retries: after a replayed rotation, services need a moment to renew their sessions."""
+        for number, (blob, wanted) in enumerate(expected.items()):
+            outcome = get_outcome(self.kms.decrypt, CiphertextBlob=blob)
+            assert outcome == wanted, f"{claim}, but ciphertext {number} is {outcome} instead of {wanted}"
 
     def take_snapshot(self) -> None:
         shutil.rmtree(self._snapshot, ignore_errors=True)
