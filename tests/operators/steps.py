@@ -192,10 +192,19 @@ class History:
         with self.stopped():
             pattern = self.random.choice(("*.segment", "*.age") if self.is_automatic else ("*.segment",))
             file = max(self.operator.target.rglob(pattern), key=lambda path: path.stat().st_mtime_ns)
-            damage = self.random.choice((_overwrite, Path.unlink, _empty_directory))
+            damage = self.random.choice((_overwrite, Path.unlink))
             print(f"{damage.__name__}: {file}")  # noqa: T201
             damage(file)
         wait_until(lambda: _DAMAGE_EVENT_PATTERN.search(self.host.read_log()))
+
+    def empty_target(self) -> None:
+        """Delete all files in the target while the host runs."""
+        event = "full_backup_lost" if self.is_automatic else "backup_chain_ended"
+        earlier_count = self.host.read_log().count(event)
+        for file in self.operator.target.glob("*/*"):
+            file.unlink(missing_ok=True)
+        wait_until(lambda: self.host.read_log().count(event) > earlier_count)
+        self.work()
 
     def roll_back_key(self) -> None:
         blob = self.encrypt()
@@ -216,14 +225,10 @@ def _overwrite(file: Path) -> None:
     file.write_bytes(b"damaged")
 
 
-def _empty_directory(file: Path) -> None:
-    for neighbor in file.parent.iterdir():
-        neighbor.unlink()
-
-
 STEPS = (
     *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "revert_host", "fail_over", "lose_host"),
-    *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "roll_back_key"),
+    *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "empty_target"),
+    "roll_back_key",
     # On PostgreSQL, a copy of the data directory would share the database.
     *(() if ON_POSTGRESQL else ("clone",)),
 )

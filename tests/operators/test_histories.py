@@ -70,6 +70,11 @@ def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator, setu
 
 
 @pytest.mark.soak
+def test_a_target_that_was_emptied_gets_a_new_full_backup_at_once(operator):
+    play(operator, Random(0), AUTOMATIC_BACKUPS, ["empty_target"])
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("_number", range(choose_repetitions(16 if ON_POSTGRESQL else 1, 60)))
 def test_random_histories(operator, _number):
     with use_random_seed() as seed:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from keystead.core import backup_catalog, metrics
 from keystead.core.backoff import Backoff
 from keystead.core.backup_catalog import BackupEntry, BackupPolicy, Proof
-from keystead.core.backup_segments import derive_stream_id
+from keystead.core.backup_segments import SegmentChain, derive_stream_id
 from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence import backups
 from keystead.persistence.lost_changes import summarize_losses
@@ -52,6 +52,7 @@ class FullBackups:
         self._open_store = open_store
         self._context = context
         self._catalog: Catalog | None = None
+        self._checked_chain: SegmentChain | None = None
         self._reset_schedule()
 
     def _reset_schedule(self) -> None:
@@ -82,8 +83,12 @@ class FullBackups:
 
     async def run_round(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         """Do whatever is due; raises KeysteadError or OSError."""
-        if self._context.clock.monotonic() >= self._next_check and not shipper.was_rolled_back:
+        # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
+        chain = shipper.chain
+        is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
+        if is_check_due and not shipper.was_rolled_back:
             await self._read_back(shipper)
+            self._checked_chain = chain
             await self._delete_expired(shipper, policy)
             self._next_check = self._context.clock.monotonic() + PASS_INTERVAL_SECONDS
         reason = await self._explain_why_due(shipper, policy)

@@ -96,6 +96,11 @@ class JournalShipper:
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
 
     @property
+    def chain(self) -> SegmentChain | None:
+        """The chain that the next segment continues; None if it starts a new one."""
+        return None if self._last is None else self._last.segment.chain
+
+    @property
     def starting_point(self) -> state_files.RestoreStartingPoint:
         """Where a restore continues after a full backup that begins now."""
         return state_files.RestoreStartingPoint(self.settings.stream_key, self._progress.segment)
@@ -152,7 +157,7 @@ class JournalShipper:
         Sets ``needs_full_backup`` and ``was_rolled_back``. Raises KeysteadError, OSError.
         """
         record = self._read_full_backup_record()
-        chain = None if self._last is None else self._last.segment.chain
+        chain = self.chain
         self.was_rolled_back = self._rollback_found or (
             chain is not None and chain.follows_rollback and (record is None or record.is_older_than(chain))
         )
