@@ -1,6 +1,7 @@
 """The things that happen in a history. After each of them, the operator follows the advice of ``status``."""
 
 import re
+import shutil
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random  # noqa: TID251 - seeded
@@ -206,6 +207,13 @@ class History:
         wait_until(lambda: self.host.read_log().count(event) > earlier_count)
         self.work()
 
+    def replace_target_disk(self) -> None:
+        """Leave the target without even the directories of the hosts."""
+        with self.stopped():
+            for directory in self.operator.target.iterdir():
+                shutil.rmtree(directory)
+        self.work()
+
     def roll_back_key(self) -> None:
         blob = self.encrypt()
         key = self.keys[blob]
@@ -228,7 +236,7 @@ def _overwrite(file: Path) -> None:
 STEPS = (
     *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "revert_host", "fail_over", "lose_host"),
     *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "empty_target"),
-    "roll_back_key",
+    *("replace_target_disk", "roll_back_key"),
     # On PostgreSQL, a copy of the data directory would share the database.
     *(() if ON_POSTGRESQL else ("clone",)),
 )

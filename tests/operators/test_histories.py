@@ -70,8 +70,9 @@ def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator, setu
 
 
 @pytest.mark.soak
-def test_a_target_that_was_emptied_gets_a_new_full_backup_at_once(operator):
-    play(operator, Random(0), AUTOMATIC_BACKUPS, ["empty_target"])
+@pytest.mark.parametrize("step", ["empty_target", "replace_target_disk"])
+def test_a_target_that_has_lost_everything_gets_a_new_full_backup(operator, step):
+    play(operator, Random(0), AUTOMATIC_BACKUPS, [step])
 
 
 @pytest.mark.soak

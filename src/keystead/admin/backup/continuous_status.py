@@ -1,5 +1,6 @@
 """The continuous backup in ``keystead status``, from the metrics and files of this host's coordinator."""
 
+import errno
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -84,13 +85,20 @@ def find_continuous_backup_problems(
     elif report.needs_full_backup:
         yield Problem("the continuous backup cannot be restored up to now without a new full backup", full_backup)
     if report.failing:
-        cause = (
-            f"correct this error: {reason}" if reason else "look for continuous_backup_failed in the coordinator's log"
-        )
         yield Problem(
             f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}",
-            f"check the target, and {cause} ({_CONTINUOUS_BACKUP_DOCS_PATH})",
+            f"check the target, and {_suggest_repair(reason, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})",
         )
+
+
+def _suggest_repair(reason: str | None, data: Path) -> str:
+    if not reason:
+        return "look for continuous_backup_failed in the coordinator's log"
+    step = f"correct this error: {reason}"
+    # The coordinator never creates its directory, because it cannot tell a deleted one from a disk that is not mounted.
+    if reason.startswith(f"[Errno {errno.ENOENT}]"):
+        step += f"; mount the target, or if its files are lost: {format_setup_command(data)}"
+    return step
 
 
 def find_continuous_backup_warnings(data: Path) -> list[str]:
