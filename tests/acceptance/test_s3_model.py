@@ -201,6 +201,7 @@ def test_locks_keep_versions_readable_and_are_not_copied(target):
     write(history, b"second", ContentType="text/html")
     history.call("put_object_legal_hold", Key="a", VersionId=first, LegalHold={"Status": "ON"})
     history.call("put_object_retention", Key="a", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": FUTURE_DATES[0]})
+    assert "legal hold" in history.call("delete_object", Key="a", VersionId=first).message
     copy_onto_itself(history, first)
     copy_onto_itself(history, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=FUTURE_DATES[1])
     history.call("put_object", Key="b", Body=b"draft", Tagging="state=draft", ObjectLockLegalHoldStatus="ON")

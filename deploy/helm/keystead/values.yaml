@@ -50,6 +50,7 @@ cryptography:
   annotations: {}
   env: []
   # A NodePort or LoadBalancer also takes externalTrafficPolicy. Local keeps the clients' addresses, and is a LoadBalancer's default.
+  # Behind a load balancer that sends the PROXY protocol, list its addresses in trustedProxies.
   service: {type: ClusterIP, port: 7600, annotations: {}}
 
 # The endpoint of AWS STS and AWS IAM, if keystead init was run with --identity.

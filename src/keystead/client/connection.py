@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
 _CREDENTIALS_ERROR_AND_ADVICE: Final = (
     errors.ForbiddenError,
-    "check the credentials, the region and this computer's clock",
+    "check the credentials, this computer's clock, and the region (--region, AWS_REGION or the profile's)",
 )
-_ERROR_AND_HINT_FOR_INVALID_KEY_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
+_ERROR_AND_HINT_FOR_INVALID_KEY_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show KEY")
 _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE: Final = (
     errors.UnreachableError,
     "check whether the change was made, and try again later",

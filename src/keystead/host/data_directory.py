@@ -46,6 +46,7 @@ OBJECT_STORE_READER_CREDENTIALS_FILE: Final = OBJECT_STORE_DIRECTORY / "read-onl
 """File in the same format with a read-only access key, for ``keystead objects decrypt``."""
 INSTALLATION_FILE: Final = Path("installation.toml")
 _LOCK_FILE: Final = "lock"
+GIT_IGNORE_FILE: Final = ".gitignore"
 _DIRECTORY_MODE: Final = 0o700
 _INITIALIZATION_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists while the first start is in progress. Its last step renames this file to ``INSTALLATION_FILE``."""
@@ -248,7 +249,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises
         ForbiddenError if the directory has other contents, such as keys without an installation record.
         """
-        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE}
+        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE, GIT_IGNORE_FILE}
         ours = {
             entry
             for entry in names

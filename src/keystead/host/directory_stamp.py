@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.errors import ForbiddenError
-from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.data_directory import DOMAIN_DIRECTORY, GIT_IGNORE_FILE
 from keystead.host.safe_paths import read_shared_file
 
 _LOCK_FILE: Final = "lock"
@@ -32,6 +32,12 @@ def write_stamp(data: Path) -> None:
         with os.fdopen(descriptor, "w") as file:
             status = os.fstat(descriptor)
             file.write(f"{os.geteuid()} {status.st_ino} {int(status.st_ctime)}\n")
+
+
+def hide_from_git(data: Path) -> None:
+    """Keep ``git add`` from staging the directory's secrets. An existing ignore file is left as it is."""
+    with suppress(OSError), (data / GIT_IGNORE_FILE).open("x") as file:
+        file.write("*\n")
 
 
 def require_stamp(data: Path) -> None:
@@ -74,9 +80,10 @@ def _was_started_before_stamps(data: Path) -> bool:
 
 
 def _is_unused(data: Path) -> bool:
-    """Return whether there is no directory, or one with nothing but the lock file of an interrupted start."""
+    """Return whether there is no directory, or one with nothing but the first files of an interrupted start."""
     try:
-        return all(path.name == _LOCK_FILE and _is_own_file(path.lstat()) for path in data.iterdir())
+        names = (_LOCK_FILE, GIT_IGNORE_FILE)
+        return all(path.name in names and _is_own_file(path.lstat()) for path in data.iterdir())
     except OSError:
         # Path.is_dir would raise if this user may not search the working directory.
         return not os.path.isdir(data)  # noqa: PTH112

@@ -49,7 +49,11 @@ def generate_configuration(rng: Random) -> tuple[Request, Request]:
 
 def list_invalid_requests(key: str) -> list[Request]:
     """Return requests with one invalid name, header or document each. ``key`` is a valid name."""
-    rule_lists = [*([_RULE | members] for members in _INVALID_RULE_MEMBERS), [_RULE, _RULE]]
+    rule_lists = [
+        *([_RULE | members] for members in _INVALID_RULE_MEMBERS),
+        [_RULE, _RULE],
+        [{"Status": "Enabled", "Filter": {}}],
+    ]
     past = datetime(2020, 1, 1, tzinfo=UTC)
     retentions = (
         {"Mode": "governance", "RetainUntilDate": FUTURE_DATES[0]},

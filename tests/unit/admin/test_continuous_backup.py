@@ -515,6 +515,13 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
     assert not (host.folder / "restored").exists()
 
 
+def test_turning_off_says_if_the_backup_was_not_on(host, capsys):
+    continuous.disable_continuous_backup(host.data, as_json=False)
+    assert "already off" not in capsys.readouterr().err
+    continuous.disable_continuous_backup(host.data, as_json=False)
+    assert "already off" in capsys.readouterr().err
+
+
 def test_a_backup_from_before_continuous_backup_was_enabled_cannot_be_continued(host):
     continuous.disable_continuous_backup(host.data, as_json=False)
     host.back_up("without")

@@ -324,7 +324,7 @@ def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
     """Convert the command-line options to a filter, in which a key has its ID; raises OperatorError."""
     key = resolve_key_name(data, options.key)
     if key != options.key:
-        terminal.print_message(f"{options.key} is now the name of key {key}")
+        terminal.print_message(f"showing key {key}, which is currently named {options.key}")
     return parse_filter(msgspec.structs.replace(options, key=key), system.HostClock().now())
 
 

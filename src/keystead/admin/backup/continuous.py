@@ -169,6 +169,8 @@ def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_k
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
+    if former is not None and former.target != settings.target:
+        print_message(f"the previous target {former.target} gets no more backups")
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
 
 
@@ -210,6 +212,8 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
+    if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
+        print_message("continuous backup was already off")
     predecessors.record_original(data)
     with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
         open_directories.remove_files(

@@ -69,6 +69,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         str(OBJECT_STORE_DIRECTORY),
         production.KEY_REPOSITORY_DIRECTORY.name,
         "lock",
+        ".gitignore",
         WRITER_DIRECTORY.name,
     }
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}

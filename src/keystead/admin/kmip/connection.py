@@ -71,7 +71,8 @@ class KmipConnection:
                 if not was_connected:  # some servers close the connection after each response
                     raise UnreachableError(
                         f"cannot talk to the KMIP server {self._access.address}: {error}",
-                        f"check its address and CA, and that it accepts {self._access.certificate}; then repeat this",
+                        f"check its address and CA, and that it accepts {self._access.certificate}; then repeat this. "
+                        "Keystead accepts a certificate after keystead kmip add-client NAME --certificate FILE",
                     ) from None
 
     def _exchange(self, request: bytes) -> bytes:

@@ -88,7 +88,8 @@ def find_deletion_warnings(pending: Iterable[PendingObject], now: float) -> list
             key_ids_by_client[stored.owner].append(stored.key_id)
     return [
         f"objects that the KMIP client {client} may still need are pending deletion: {_abbreviate(key_ids)}. "
-        "To keep one, cancel its deletion in the console or with CancelKeyDeletion, and then enable it"
+        "Its client can use one again only after both of these steps: "
+        f"aws kms cancel-key-deletion --key-id {key_ids[0]} && keystead key enable {key_ids[0]}"
         for client, key_ids in key_ids_by_client.items()
     ]
 

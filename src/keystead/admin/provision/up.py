@@ -82,6 +82,7 @@ def run_all_services(options: UpOptions) -> int:
             identity = _bind_identity_port(directory, options, listeners, timeout_seconds)
             options = _bind_tls_server_ports(options, listeners, timeout_seconds)
             plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
+            directory_stamp.hide_from_git(directory.path)
             check_root_secrets_exist(plan)
             servers = (storage, identity, *select_tls_servers(options).values())
             optional = [service.listener for service in servers if service is not None]

@@ -73,6 +73,8 @@ def _check_filter(rule: Element) -> None:
 
 
 def _check_actions(rule: Element) -> None:
+    if all(get_local_name(element) in ("ID", "Status", "Prefix", "Filter") for element in rule):
+        raise ServiceError("InvalidRequest", "A lifecycle rule has no action. Add one, such as Expiration.")
     for count in [element for path in _COUNT_XPATHS for element in rule.iterfind(path)]:
         if _COUNT_PATTERN.fullmatch(count.text or "") is None:
             raise ServiceError(

@@ -62,6 +62,13 @@ MAX_RESPONSE_BYTES: Final = 16 * 1024 * 1024
 """Limit for a response that is read into memory. The largest ones are listings."""
 
 
+_EXPLANATION_BY_CODE: Final[Mapping[str, str]] = {
+    "AccessDenied": "If the bucket has Object Lock, a retention period or legal hold may protect this version.",
+    "InvalidBucketState": "A bucket can have Object Lock only while its versioning is enabled.",
+}
+"""Stores give no reason for these errors."""
+
+
 class ObjectStore:
     """Sends signed requests to the object store. Owned by one event loop."""
 
@@ -283,10 +290,10 @@ class StoreError(ServiceError):
     def __init__(self, status: int, body: bytes, headers: Mapping[str, str] | None = None) -> None:
         found, message = (_ERROR_ELEMENT_PATTERNS[name].search(body) for name in ("Code", "Message"))
         code = "" if found is None else found[1].decode(errors="replace")
-        super().__init__(
-            code if code in _S3_ERROR_CODES else _ERROR_CODE_BY_STATUS.get(status, "InvalidRequest"),
-            None if message is None else unescape(message[1].decode(errors="replace")),
-        )
+        text = None if message is None else unescape(message[1].decode(errors="replace"))
+        if code in _EXPLANATION_BY_CODE:
+            text = f"{(text or code).rstrip('.')}. {_EXPLANATION_BY_CODE[code]}"
+        super().__init__(code if code in _S3_ERROR_CODES else _ERROR_CODE_BY_STATUS.get(status, "InvalidRequest"), text)
         self.status = status
         self.headers = headers or {}
 
