@@ -30,7 +30,7 @@ _CREDENTIALS_ERROR_AND_ADVICE: Final = (
 _ERROR_AND_HINT_FOR_INVALID_KEY_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show KEY")
 _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE: Final = (
     errors.UnreachableError,
-    "check whether the change was made, and try again later",
+    "check whether the change was made, and try again later. If it keeps failing, run keystead status on the host",
 )
 _ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
     "AccessDeniedException": (

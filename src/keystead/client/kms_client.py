@@ -142,6 +142,8 @@ class KmsClient:
             response = self._http.send(request.prepare())
         except exceptions.SSLError as error:
             advice = "set AWS_CA_BUNDLE or the profile's ca_bundle to the service's certificate authority"
+            if "WRONG_VERSION_NUMBER" in str(error):
+                advice = f"the service at {self.endpoint} does not use TLS: turn it on there, or correct the address"
             raise UnreachableError(str(error), advice) from None
         except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
             advice = "check the address and that Keystead is running; make up or keystead up starts it"

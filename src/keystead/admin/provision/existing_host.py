@@ -22,7 +22,10 @@ def find_state_directory(root: Path) -> Path:
     state = prepend_root_directory(root, production.STATE_DIRECTORY)
     front_end = _locate_configuration(root, service_names.FRONT_END_SERVICE)
     if DataDirectory(state).read_installation() is None or not front_end.exists():
-        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
+        raise NotFoundError(
+            f"there is no production host in {root}",
+            "set one up with keystead init. For keystead up, change its options instead, such as --tls-cert",
+        )
     return state
 
 

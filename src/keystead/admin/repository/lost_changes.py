@@ -219,7 +219,7 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     if not yes and not confirm(question):
         raise ForbiddenError(
             "you must confirm that the lost changes will be discarded permanently",
-            "confirm on a terminal, or add --yes",
+            "type yes on a terminal, or add --yes",
         )
     _record_acceptance(data, report)
     epoch = _run_on_database(data, _accept_losses)
