@@ -141,7 +141,7 @@ def _start_servers(stack: ExitStack) -> dict[str, Server]:
 def _start_keystead_on_slow_disk(stack: ExitStack) -> Server:
     library = Path(stack.enter_context(TemporaryDirectory())) / "slow_disk.so"
     source = Path(__file__).with_name("slow_disk.c")
-    delay = f"-DDELAY_MICROSECONDS={SYNC_DELAY_MS * 1000}"
+    delay = f"-DDELAY_MS={SYNC_DELAY_MS}"
     subprocess.run(["cc", "-shared", "-fPIC", delay, "-o", str(library), str(source)], check=True)
     return KeysteadServer(stack.enter_context(run_temporary_keystead(environment={"LD_PRELOAD": str(library)})))
 
