@@ -127,7 +127,9 @@ def locate_repository(data: Path) -> str:
     # The stored URL has the authentication service's credentials, and in the built-in PostgreSQL cluster that user
     # cannot read the key tables. So use the coordinator's credentials if they are readable.
     coordinator = (data / "coordinator").absolute()
-    if builtin_database.is_builtin_url(installation.repository) and os.access(coordinator, os.R_OK):
+    # Root may be acting as a service's user, which changes only its effective ID.
+    is_readable = os.access(coordinator, os.R_OK, effective_ids=True)
+    if builtin_database.is_builtin_url(installation.repository) and is_readable:
         return builtin_database.build_client_url(coordinator)
     return installation.repository
 
