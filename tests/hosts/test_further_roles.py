@@ -99,6 +99,8 @@ def test_a_host_with_its_own_database_gets_a_kmip_service_later(site: Site, tmp_
         path.write_bytes(host.read(f"ceph/{path.name}"))
     files = KmipClientFiles("host-a.example", KMIP_PORT, *paths, "", "")
     objects = retry_until_success(lambda: store_secret(files))
+    # On a new host, the services share one database user until the agent has activated their own.
+    wait_until(lambda: not host.try_run(f"test -e {own_database.PUBLIC_DIRECTORY}/users-active").returncode)
     host.lose_power()
     host.boot()
     assert objects.items() <= retry_until_success(lambda: read_all_objects(files)).items()
