@@ -488,9 +488,9 @@ class FrontEnd:
         content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         assert isinstance(self.peer.exchange(self.peer.connection.seal_request(content)), bytes)
 
-    def report_unstored_change(self, ticket: str, code: str) -> Response:
-        """Report a failed change to the module."""
-        return self.peer.call(messages.ReportUnstoredChange(ticket, code))
+    def report_change_result(self, ticket: str, code: str) -> Response:
+        """Report the result of a change to the module."""
+        return self.peer.call(messages.ReportChangeResult(ticket, code))
 
     def apply(self, change: KeyTransaction) -> None:
         """Write a module's changes to the repository."""

@@ -97,9 +97,9 @@ class RegionInMemory:
         """Notify the modules of the metadata records that were written."""
         self.front_end.announce_written_metadata(*heads)
 
-    async def report_unstored_change(self, ticket: str, code: str) -> None:
-        """Report a failed change to the modules."""
-        self.front_end.report_unstored_change(ticket, code)
+    async def report_change_result(self, ticket: str, code: str) -> None:
+        """Report the result of a change to the modules."""
+        self.front_end.report_change_result(ticket, code)
 
     def _execute(self, item: WorkItem) -> WorkItemResult:
         self._check_is_up()

@@ -48,6 +48,7 @@ from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
 
 AUDIT_SIGNING_INTERVAL_SECONDS: Final = 10.0
+CHANGE_SETTLING_INTERVAL_SECONDS: Final = 1.0
 DEVICE_RETRY_INTERVAL_SECONDS: Final = 0.5
 _DOMAIN_ID_BYTES = 32
 
@@ -151,9 +152,11 @@ async def _listen(
             watch_partner_domains(partners, _create_logger_for_reload_errors(event_log))
         )
         signing = asyncio.create_task(_sign_audit_trail_periodically(module))
+        settling = asyncio.create_task(_settle_changes_periodically(module))
         device_prober = asyncio.create_task(_probe_device_periodically(module))
         await wait_for_stop_signal()
         signing.cancel()
+        settling.cancel()
         device_prober.cancel()
         partner_watcher.cancel()
     await listener.close()
@@ -163,6 +166,12 @@ async def _sign_audit_trail_periodically(module: SecurityModule) -> None:
     while True:
         await asyncio.sleep(AUDIT_SIGNING_INTERVAL_SECONDS)
         module.sign_audit_trail()
+
+
+async def _settle_changes_periodically(module: SecurityModule) -> None:
+    while True:
+        await asyncio.sleep(CHANGE_SETTLING_INTERVAL_SECONDS)
+        module.settle_changes()
 
 
 async def _probe_device_periodically(module: SecurityModule) -> None:

@@ -31,11 +31,11 @@ from keystead.core.protocols.module_session.work import (
 )
 from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
+from keystead.key_requests.change_results import ChangeResultReporter
 from keystead.key_requests.last_uses import LastUseWriter
 from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.key_requests.unstored_changes import UnstoredChangeReporter
 from keystead.transport.replies import ensure_task
 
 MAX_WRITE_ATTEMPTS: Final = 8
@@ -70,7 +70,7 @@ class KeyStoreRelay:
         self.submit = modules.submit
         """Sends a request to a module, and returns the outcome. See also ``relay_requests_to_key_store``."""
         self.broadcast_committed_metadata = modules.broadcast_committed_metadata
-        self.unstored_changes = UnstoredChangeReporter(modules)
+        self.change_results = ChangeResultReporter(modules)
 
     async def relay_requests_to_key_store(
         self, item: WorkItem, voucher: bytes, outcome: WorkItemResult
@@ -139,9 +139,9 @@ class RequestExecutor:
         self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata)
 
     @property
-    def unstored_changes(self) -> UnstoredChangeReporter:
-        """Corrects the audit trails of this region's modules when a change fails."""
-        return self._modules.unstored_changes
+    def change_results(self) -> ChangeResultReporter:
+        """Tells this region's modules whether their changes were stored."""
+        return self._modules.change_results
 
     def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
         """Return a copy of this executor whose key loader, security module client and database writers are traced.
@@ -218,7 +218,7 @@ class RequestExecutor:
         taken = await self._records.list_taken_names(change) if admitted.operation.name == "CancelKeyDeletion" else []
         if not taken:
             return outcome
-        await self.unstored_changes.report_refusal(outcome, "AlreadyExistsException")
+        await self.change_results.report_refusal(outcome, "AlreadyExistsException")
         return await self._modules.submit(structs.replace(item, names=tuple(taken)), admitted.authenticated.voucher)
 
     def _reject_if_rolled_back(self, item: WorkItem, outcome: WorkItemResult, outdated_items: list[WorkItem]) -> None:
@@ -299,11 +299,13 @@ class RequestExecutor:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
             # that it needs.
             is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
-            async with self.unstored_changes.report_errors(outcome):
+            async with self.change_results.report_errors(outcome):
                 is_stored = is_admitted and await self._write_change(change, admitted.operation)
             if not is_stored:
                 error_code = "ConflictException" if is_admitted else "ThrottlingException"
-                await self.unstored_changes.report_refusal(outcome, error_code)
+                await self.change_results.report_refusal(outcome, error_code)
+            elif not outcome.replication_message:  # otherwise the other region can still refuse the change
+                await self.change_results.confirm(outcome)
             return is_stored
         await self._last_uses.apply(change)
         return True

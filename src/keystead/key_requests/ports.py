@@ -28,8 +28,11 @@ class SecurityModules(Protocol):
         The modules then start to use the new key material, and reject older metadata for the same keys.
         """
 
-    async def report_unstored_change(self, ticket: str, code: str) -> None:
-        """Have the module that issued the ticket record that its change was not stored. Never raises."""
+    async def report_change_result(self, ticket: str, code: str) -> None:
+        """Tell the module that issued the ticket why its change failed, or confirm it with an empty code.
+
+        Never raises.
+        """
 
 
 class StandbyDatabases(Protocol):

@@ -42,7 +42,7 @@ NEED_NO_SIGNATURE = {
     # spec/format-level.md, section 5
     messages.UseFormatLevel,
     # The ticket shows that the sender submitted the request.
-    messages.ReportUnstoredChange,
+    messages.ReportChangeResult,
 }
 
 

@@ -20,11 +20,16 @@ from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
-from keystead.core.audit.unstored_changes import apply_corrections
+from keystead.core.audit.unstored_changes import (
+    MAYBE_STORED_PREFIX,
+    NOT_STORED_PREFIX,
+    UNCONFIRMED_CODE,
+    apply_corrections,
+)
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.store import AuditTrailPosition
-from keystead.core.operations.table import OPERATIONS
+from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
 from keystead.host import data_directory, service_names, system, terminal
@@ -37,6 +42,10 @@ _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
 """Operations that the authentication service performs on the identity store on its own initiative."""
 _COMMAND_PREFIXES: Final = ("principal-", "emergency-", "backup-", "repository-")
 """The groups of commands that write to the audit trail."""
+_MEANING_BY_CODE_PREFIX: Final = {
+    NOT_STORED_PREFIX: "the change was authorized, but the database or the other region refused it with that error",
+    MAYBE_STORED_PREFIX: "the change was authorized, but storing it was not confirmed; check the current state",
+}
 _AUDIT_FILE_SUFFIX: Final = ".log"
 _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
@@ -65,7 +74,7 @@ class StoredTrail:
         It records which of the block digests in ``wanted_digests`` occur in the trail.
         """
         self.name = name
-        self.reader = TrailReader(wanted_digests)
+        self.reader = TrailReader(wanted_digests, changes=OPERATIONS_THAT_NEED_CONFIRMATION)
         self.first_part = 0
         """Number of the first audit file that was read."""
         self.lacks_older_files = False
@@ -100,6 +109,16 @@ class StoredTrail:
             raise _build_archive_error(error) from None
         if self.reader.trailing_bytes and not self.problem:
             self._mark_broken(_INCOMPLETE_LAST_BLOCK_MESSAGE if self.reader.is_torn else "what follows was changed")
+
+    def read_entries_with_corrections(self, since: int) -> Iterator[AuditEntry]:
+        """Yield the audit records as ``read_entries`` does, and then a correction for each unconfirmed change.
+
+        The module writes these corrections too, but only after a timeout or its next start.
+        """
+        yield from self.read_entries(since)
+        for entry in self.reader.unconfirmed.values():
+            use = msgspec.structs.replace(entry.use, code=UNCONFIRMED_CODE)
+            yield msgspec.structs.replace(entry, time=max(entry.time, self.reader.time), use=use)
 
     def check_signer(self, authors: Collection[Author]) -> None:
         """Set ``problem`` if the audit trail was signed by a module or service that is not in ``authors``."""
@@ -310,14 +329,25 @@ def show_audit_records(
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
-    entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
-    selected = select_entries(entries, audit_filter)
+    prefixes: set[str] = set()
+    selected = _collect_code_prefixes(select_entries(trails, audit_filter), prefixes)
     format_entry = events.format_event_line if as_json else _format_entry
     first = list(islice(selected, 1))
     if terminal.stream_lines(map(format_entry, chain(first, selected))):
         require_intact_trails(trails)
         explain_search(trails, audit_filter, has_matches=bool(first))
+        for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
+            if prefix in prefixes:
+                terminal.print_message(f"{prefix} {meaning}")
     return terminal.ExitStatus.DONE
+
+
+def _collect_code_prefixes(entries: Iterable[AuditEntry], prefixes: set[str]) -> Iterator[AuditEntry]:
+    """Yield the entries, and add the prefixes of their codes that need an explanation to ``prefixes``."""
+    for entry in entries:
+        if entry.use.code:
+            prefixes.update(filter(entry.use.code.startswith, _MEANING_BY_CODE_PREFIX))
+        yield entry
 
 
 def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
@@ -340,8 +370,11 @@ def explain_search(trails: Sequence[StoredTrail], audit_filter: AuditFilter, *, 
         terminal.print_message(f"older records of {', '.join(shortened)} are not here; to search them, add --archive")
 
 
-def select_entries(entries: Iterable[AuditEntry], audit_filter: AuditFilter) -> Iterator[AuditEntry]:
+def select_entries(trails: Iterable[StoredTrail], audit_filter: AuditFilter) -> Iterator[AuditEntry]:
     """Yield the matching entries, with the final outcome of each change."""
+    entries = merge(
+        *[trail.read_entries_with_corrections(audit_filter.since) for trail in trails], key=lambda entry: entry.time
+    )
     # Corrections need a minute of entries in memory, so the criteria that they cannot affect come first.
     by_request = msgspec.structs.replace(audit_filter, until=None, failed=False)
     return filter(audit_filter.matches, apply_corrections(filter(by_request.matches, entries)))

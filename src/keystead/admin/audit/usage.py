@@ -1,6 +1,5 @@
 """``keystead usage``: counts requests per key, from the modules' audit trails."""
 
-from heapq import merge
 from pathlib import Path
 
 import msgspec
@@ -41,10 +40,9 @@ def show_request_counts(
         raise UsageError("--csv and --json cannot be used together", "pass only one of them")
     audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
-    entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
     reports = [
         _build_report(*item)
-        for item in sorted(count_usage(select_entries(entries, audit_filter)).items(), key=_get_group_key)
+        for item in sorted(count_usage(select_entries(trails, audit_filter)).items(), key=_get_group_key)
     ]
     if as_json:
         terminal.print_json(reports)

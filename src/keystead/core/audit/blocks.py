@@ -181,7 +181,14 @@ class GroupedRecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc
     """Encoded AuditRecordsForAccount."""
 
 
-Block = Header | RecordBlock | SignatureBlock | HashChainCheckpoint | GroupedRecordBlock
+class ConfirmationBlock(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """States that each earlier change is confirmed or corrected, except for those listed. Requires format level 5."""
+
+    unconfirmed: tuple[RecordBlock, ...]
+    """Copies of the records of the changes whose results the module still awaits. They do not count as records."""
+
+
+Block = Header | RecordBlock | SignatureBlock | HashChainCheckpoint | GroupedRecordBlock | ConfirmationBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 ENCODED_CHECKPOINT_PREFIX: Final = _codec.encode(HashChainCheckpoint(0, {}))[:-2]
 """The first bytes of every encoded HashChainCheckpoint."""

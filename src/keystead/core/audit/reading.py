@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.audit import blocks
+from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.domain.state import derive_module_id, derive_operator_id
 from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, CallerClaims, decode_caller_claims
@@ -59,13 +60,20 @@ def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AuditRecords
         raise FormatError("a use in an audit trail names what its block does not have") from None
 
 
+def build_block_of_entry(entry: AuditEntry) -> blocks.RecordBlock:
+    """Return a block that contains only this entry's record."""
+    use = replace(entry.use, claims_index=0, keys=tuple(range(len(entry.keys))))
+    return blocks.RecordBlock(entry.time, (blocks.encode_audited_claims(entry.standing),), entry.keys, (use,))
+
+
 class TrailReader:
     """Reads and verifies the files of one audit trail in order. May start at any file, since old ones get archived."""
 
-    def __init__(self, sought: Collection[bytes] = (), own: Mac | None = None) -> None:
+    def __init__(self, sought: Collection[bytes] = (), own: Mac | None = None, changes: Collection[str] = ()) -> None:
         """Create a reader that reports in ``found`` which of the digests in ``sought`` it encounters.
 
         A module that reads its own audit trail passes its MAC key as ``own``, to reject blocks that it did not write.
+        ``changes`` names the operations whose records need a confirmation.
         """
         self.module: Author | None = None
         self.part = 0
@@ -94,6 +102,11 @@ class TrailReader:
         """Format version of the last audit file."""
         self.found: set[bytes] = set()
         """The sought digests that occurred in the audit trail."""
+        self.has_confirmations = False
+        """Whether the audit trail states which changes were confirmed, as it does from format level 5."""
+        self.unconfirmed: dict[bytes, AuditEntry] = {}
+        """The changes that are neither confirmed nor corrected so far, by request ID."""
+        self._changes = changes
         self._sought = frozenset(sought)
         self._mac = own
 
@@ -180,6 +193,11 @@ class TrailReader:
             case blocks.GroupedRecordBlock() if is_by_account:
                 for encoded in block.accounts:
                     yield from self._read_account_records(author, encoded)
+            case blocks.ConfirmationBlock() if is_by_account:
+                self.has_confirmations = True
+                self.unconfirmed = {
+                    entry.use.id: entry for change in block.unconfirmed for entry in iter_entries(author, change)
+                }
             case _:
                 raise FormatError("a part of an audit trail has a block of another version")
 
@@ -207,7 +225,15 @@ class TrailReader:
         for entry in entries:
             self.uses += 1
             self.time = entry.time
+            if self.has_confirmations and entry.standing.action in self._changes:
+                self._track_change(entry)
             yield replace(entry, number=self.uses)
+
+    def _track_change(self, entry: AuditEntry) -> None:
+        if not entry.use.code:
+            self.unconfirmed[entry.use.id] = entry
+        elif is_correction(entry.use.code):
+            self.unconfirmed.pop(entry.use.id, None)
 
     def _load_checkpoint(self, block: blocks.HashChainCheckpoint) -> None:
         """Store where each account's hash chain ends; raises FormatError if that contradicts the blocks read so far."""

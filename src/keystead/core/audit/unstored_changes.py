@@ -1,6 +1,7 @@
 """Audit records of changes that were approved, but then not stored (``spec/audit-trail.md``, section 2).
 
-A change is recorded before it is stored. If storing fails, a *correction* follows: a copy of the record with a code.
+A change is recorded before it is stored. Unless the front end then confirms it, a *correction* follows: a copy of the
+record with a code.
 """
 
 from collections import deque
@@ -20,7 +21,9 @@ MAYBE_STORED_PREFIX: Final = "MaybeStored:"
 IDENTITY_CONFLICT_CODE: Final = "ConcurrentModification"
 """The code with which an authentication service corrects a change that lost against another host's."""
 CORRECTION_WINDOW_MS: Final = 60_000
-"""How long after a change a module accepts a correction, and readers wait for one."""
+"""How long after a change readers wait for a correction."""
+UNCONFIRMED_CODE: Final = f"{MAYBE_STORED_PREFIX}Unconfirmed"
+"""The code of a change whose result nobody reported, for example because the front end crashed."""
 
 
 def is_correction(code: str) -> bool:

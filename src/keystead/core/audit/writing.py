@@ -4,11 +4,20 @@ No response is sent before its audit record is durable. Blocks are chained and s
 Truncation of the audit trail is detected only by comparing it with a copy.
 """
 
+from collections.abc import Collection
 from typing import Final, Protocol
 
 from keystead import errors
 from keystead.core.audit import accounts, blocks
-from keystead.core.audit.reading import Author, TrailReader, can_verify_file_on_its_own, derive_writer_id, read_header
+from keystead.core.audit.reading import (
+    Author,
+    TrailReader,
+    build_block_of_entry,
+    can_verify_file_on_its_own,
+    derive_writer_id,
+    read_header,
+)
+from keystead.core.audit.unstored_changes import MIN_FORMAT_LEVEL_FOR_CORRECTIONS
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.ports import AppendOnlyLog, LogDiskUsage
@@ -65,11 +74,17 @@ class OperatorKeySigner(TrailSigner):
 class AuditTrail:
     """Appends to a process's audit trail. Use it only on the event loop, or while holding its lock."""
 
-    def __init__(self, log: AppendOnlyLog, signer: TrailSigner, permitted: PermittedFormatLevel | None = None) -> None:
+    def __init__(
+        self,
+        log: AppendOnlyLog,
+        signer: TrailSigner,
+        permitted: PermittedFormatLevel | None = None,
+        changes: Collection[str] = (),
+    ) -> None:
         """Continue the audit trail on disk; raises OperatorError if it is damaged or belongs to another process.
 
         ``permitted`` gives the newest data formats that a module may write (its format level); the default is the
-        oldest level.
+        oldest level. ``changes`` names the operations whose records need a confirmation.
         """
         self._log = log
         self._signer = signer
@@ -85,16 +100,23 @@ class AuditTrail:
         """Size in bytes of the audit file that this process finished last; 0 if it has finished none."""
         self._first_record_time = 0
         """Time of the first record in the current audit file; 0 if it has none yet."""
-        self._last_record_time = 0
+        self.last_record_time = 0
+        self._changes = changes
+        self.has_confirmations = False
+        """Whether the audit trail states which changes were confirmed, as it does from format level 5."""
+        self.unconfirmed: dict[str, blocks.RecordBlock] = {}
+        """The records of the changes whose results are awaited, oldest first. The caller adds and removes them."""
         self._has_failed = False
         """Whether the last write failed, in which case the next write must start a new file."""
         self._resume()
 
     def _resume(self) -> None:
         """Read the end of the audit trail from disk. The next block starts a new file."""
-        end, self._first_needed_part = _read_trail_end(self._log, self.author, self._mac)
+        end, self._first_needed_part = _read_trail_end(self._log, self.author, self._mac, self._changes)
+        self.has_confirmations = end.has_confirmations
+        self.unconfirmed = {request.hex(): build_block_of_entry(entry) for request, entry in end.unconfirmed.items()}
         self._accounts = accounts.AccountHashChainTracker(end.version, end.accounts, end.since)
-        self._last_record_time = end.time
+        self.last_record_time = end.time
         self._part, self._uses, self._digest = end.part, end.uses, end.digest
         self._is_signed = end.signed == end.uses
         self._size = 0
@@ -110,14 +132,26 @@ class AuditTrail:
         Raises ``NotWrittenDown`` if the disk is full or broken.
         """
         self.enable_per_account_hash_chains()
+        if not self.has_confirmations and self._permitted.allows(MIN_FORMAT_LEVEL_FOR_CORRECTIONS):
+            self.record_confirmations()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
         self._ensure_open_audit_file()
         with mark_durable_write(DurableWriteKind.AUDIT):
             self._append(self._accounts.build_block(block))
-        self._first_record_time, self._last_record_time = self._first_record_time or block.time, block.time
+        self._first_record_time, self.last_record_time = self._first_record_time or block.time, block.time
         self._uses += len(block.uses)
         self._is_signed = False
+
+    def record_confirmations(self) -> None:
+        """State durably that only the changes in ``unconfirmed`` lack a result; raises ``NotWrittenDown``."""
+        self._ensure_open_audit_file()
+        self._append(self._build_confirmation_block())
+        self.has_confirmations = True
+        self._is_signed = False
+
+    def _build_confirmation_block(self) -> blocks.ConfirmationBlock:
+        return blocks.ConfirmationBlock(tuple(self.unconfirmed.values()))
 
     def enable_per_account_hash_chains(self) -> None:
         """Switch to one hash chain per account, as soon as the installation allows that newer file format.
@@ -131,7 +165,7 @@ class AuditTrail:
             heads = accounts.compute_initial_hash_chain_heads(self._log.read(1))
             self._accounts = accounts.AccountHashChainTracker(2, heads)
         else:
-            since = self._last_record_time + 1 if self._uses else 0
+            since = self.last_record_time + 1 if self._uses else 0
             self._accounts = accounts.AccountHashChainTracker(2, {}, since)
         # A restarted module does not know the format level at first, and continues in the format of its last file.
         # Another file in the old format would hide all events so far from lookups, so store the switch right away.
@@ -246,6 +280,10 @@ class AuditTrail:
         if ends is not None:
             ends_block, digest = blocks.encode_block(ends, digest, self._mac)
             written += ends_block
+        # Readers may start at any file, and so does a restarted module.
+        if self.has_confirmations:
+            confirmations, digest = blocks.encode_block(self._build_confirmation_block(), digest, self._mac)
+            written += confirmations
         self._has_failed = True  # until the call returns
         self._log.start_file(header.part, written)
         self._has_failed = False
@@ -336,14 +374,16 @@ class MultiProcessAuditTrail(AuditTrail):
         return bool(bytes(added[end:]).strip(b"\0"))
 
 
-def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[TrailReader, int]:
+def _read_trail_end(
+    log: AppendOnlyLog, author: Author, mac: Mac, changes: Collection[str] = ()
+) -> tuple[TrailReader, int]:
     """Verify the last audit file; return the reader at its end and the number of the first file read.
 
     Earlier files are read too if they are needed to find where each account's hash chain ends. An incomplete last block
     is ignored: a power failure interrupted it before its requests got a response. Blocks that are not signed yet are
     verified by their MACs. Raises OperatorError if a file was tampered with.
     """
-    reader = TrailReader(own=mac)
+    reader = TrailReader(own=mac, changes=changes)
     part = first = log.get_newest_file_number()
     if not part:
         return reader, 0

@@ -904,3 +904,12 @@ def find_operation(name: str) -> Operation:
     if operation is None:
         raise ServiceError("UnknownOperationException")
     return operation
+
+
+OPERATIONS_THAT_NEED_CONFIRMATION: Final = frozenset(
+    name for name, operation in OPERATIONS.items() if operation.mutates
+).difference({extension.ENCRYPT_OPERATION, extension.REKEY_OPERATION, extension.REKEY_BATCH_OPERATION})
+"""The changes that a front end must confirm to the audit trail.
+
+The exceptions can create a key, but their result has left the module either way. A front end must not disown a use.
+"""

@@ -216,9 +216,9 @@ def _report_installed_domain_token(module: SecurityModule) -> messages.DomainTok
     )
 
 
-def _record_unstored_change(module: SecurityModule, request: messages.ReportUnstoredChange, now: int) -> Response:
-    changes = module.executor.correctable_changes
-    return messages.UnstoredChangeResponse(changes.record_correction(request.ticket, request.code, now))
+def _record_change_result(module: SecurityModule, request: messages.ReportChangeResult, _now: int) -> Response:
+    changes = module.executor.unconfirmed_changes
+    return messages.ChangeResultResponse(changes.record_result(request.ticket, request.code))
 
 
 _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Response]]] = {
@@ -237,7 +237,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_tamper_alarm,
     messages.ReadForwardedChanges: _read_queued_key_changes,
-    messages.ReportUnstoredChange: _record_unstored_change,
+    messages.ReportChangeResult: _record_change_result,
     messages.ReadPromised: _get_pending_or_current_domain_token,
     messages.ReadDiskSpace: _read_disk_space,
     messages.ExportRandomKey: _share_domain_keys_with_new_member,

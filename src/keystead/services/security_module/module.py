@@ -11,6 +11,7 @@ from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
+from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
 from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, CountPermit, CountQuery
@@ -108,7 +109,9 @@ class SecurityModule:
         self.replication_messages = ModuleReplicationMessenger(
             lambda: self.identity, self.vault, trust_anchors.partners
         )
-        self.trail = trail = AuditTrail(host.log, self.identity.signing, self.vault.permitted_level)
+        self.trail = AuditTrail(
+            host.log, self.identity.signing, self.vault.permitted_level, OPERATIONS_THAT_NEED_CONFIRMATION
+        )
         self.executor = RequestExecutor(
             self.vault,
             self.sessions,
@@ -116,7 +119,7 @@ class SecurityModule:
             ExternalPartyInterfaces(
                 trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_query_authorization
             ),
-            trail.record,
+            self.trail,
             host.clock,
         )
         self.rewrapping = RecordRewrapper(self.vault)
@@ -193,6 +196,14 @@ class SecurityModule:
     def resume(self) -> None:
         """Reload the domain's state and keys from the module's state file after a restart; raises OperatorError."""
         self.membership.install_stored_token()
+        self.settle_changes()
+
+    def settle_changes(self) -> None:
+        """Record which changes were confirmed, and which were not in time. If the disk fails, the next call retries."""
+        try:
+            self.executor.unconfirmed_changes.settle(self.clock.now())
+        except NotWrittenDown as refusal:
+            self.event_log.log_throttled("results of changes not recorded", reason=str(refusal))
 
     def sign_audit_trail(self) -> None:
         """Sign the audit trail. If the disk fails, log it; the next call tries again."""
@@ -204,6 +215,7 @@ class SecurityModule:
 
     def close(self) -> None:
         """Sign the audit trail and wipe the domain keys."""
+        self.settle_changes()
         self.sign_audit_trail()
         self.domain_keys.replace_keys({}, None, frozenset())
         if not self.membership.has_no_domain:

@@ -8,7 +8,7 @@ from typing import Final
 from keystead.core import metrics
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.module_session.messages import ReportUnstoredChange, UnstoredChangeResponse
+from keystead.core.protocols.module_session.messages import ChangeResultResponse, ReportChangeResult
 from keystead.errors import FormatError, PeerUnavailable, Refusal
 from keystead.identifiers import DomainId
 from keystead.transport.modules.module_client import ModuleClient, ModuleClientListener
@@ -75,9 +75,9 @@ class ConnectedModules(ModuleClientListener):
         """
         self._session_keeper.handle_rejected_session(session, in_use=self.live_count > 0)
 
-    async def report_unstored_change(self, ticket: str, code: str) -> None:
-        """Report an unstored change to all modules, and wait briefly until the one that made it has recorded that."""
-        report = ReportUnstoredChange(ticket, code)
+    async def report_change_result(self, ticket: str, code: str) -> None:
+        """Report the result of a change to all modules, and wait briefly for the one that made the change."""
+        report = ReportChangeResult(ticket, code)
         calls = [
             asyncio.ensure_future(_send_report(module.connection, report))
             for module in self._modules
@@ -97,9 +97,9 @@ class ConnectedModules(ModuleClientListener):
             module.renew_connection()
 
 
-async def _send_report(connection: ModuleConnection, report: ReportUnstoredChange) -> bool:
+async def _send_report(connection: ModuleConnection, report: ReportChangeResult) -> bool:
     try:
-        return await connection.call(report) == UnstoredChangeResponse(is_recorded=True)
+        return await connection.call(report) == ChangeResultResponse(is_recorded=True)
     except (PeerUnavailable, Refusal):
         return False
 

@@ -134,9 +134,9 @@ class Installation:
 
     record_uses = MemoryKeyRepository.record_uses
 
-    async def report_unstored_change(self, ticket: str, code: str) -> None:
-        """Report a failed change to the module."""
-        self.front_end.report_unstored_change(ticket, code)
+    async def report_change_result(self, ticket: str, code: str) -> None:
+        """Report the result of a change to the module."""
+        self.front_end.report_change_result(ticket, code)
 
     async def apply(self, change: KeyTransaction, **options: bool) -> None:
         """Write a change, and then lose the confirmation if a test says so."""

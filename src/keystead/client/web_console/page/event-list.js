@@ -116,6 +116,9 @@ function listColumns({ keyId: _, ...filter }) {
 }
 
 function renderResult({ error }) {
+    const [prefix, code] = error?.split(":") ?? [];
+    if (prefix === "MaybeStored") return badge("warning", "Not confirmed: may be stored");
+    if (prefix === "NotStored") return badge("bad", `Not stored: ${formatErrorTitle({ code })}`);
     return error ? badge("bad", formatErrorTitle({ code: error })) : badge("good", "Succeeded");
 }
 

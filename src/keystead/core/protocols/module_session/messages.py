@@ -218,13 +218,13 @@ class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22)
     after: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
-class ReportUnstoredChange(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Has the module record that a change was not stored. Response: UnstoredChangeResponse."""
+class ReportChangeResult(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """Tells the module whether a change was stored. Response: ChangeResultResponse."""
 
     ticket: str
     """The ``message`` of the outcome that contained the change."""
-    code: Annotated[str, msgspec.Meta(pattern=r"\A(?:Not|Maybe)Stored:[A-Za-z]{1,64}\Z")]
-    """The prefix is required, so that a front end cannot pass its report off as the module's own refusal."""
+    code: Annotated[str, msgspec.Meta(pattern=r"\A(?:(?:Not|Maybe)Stored:[A-Za-z]{1,64})?\Z")]
+    """Empty if the change was stored. The prefix stops a front end from passing its report off as a module's error."""
 
 
 class FindPendingReplication(msgspec.Struct, frozen=True, array_like=True, tag=30):
@@ -447,8 +447,8 @@ class QueuedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, tag
     """
 
 
-class UnstoredChangeResponse(msgspec.Struct, frozen=True, array_like=True, tag=23):
-    """Whether this module knew the ticket, and has added the report to its audit trail."""
+class ChangeResultResponse(msgspec.Struct, frozen=True, array_like=True, tag=23):
+    """Whether this module was waiting for a report with this ticket."""
 
     is_recorded: bool
 
@@ -527,7 +527,7 @@ Request: TypeAlias = (
     | ExportRandomKey
     | ImportRandomKey
     | ReadForwardedChanges
-    | ReportUnstoredChange
+    | ReportChangeResult
     | FindPendingReplication
     | WriteReplication
     | ApplyReplication
@@ -556,7 +556,7 @@ Response: TypeAlias = (
     | DiskSpace
     | KeyForDomainTokenResponse
     | QueuedKeyChangesResponse
-    | UnstoredChangeResponse
+    | ChangeResultResponse
     | PendingReplicationResponse
     | ReplicationMessagesResponse
     | ApplyReplicationResponse

@@ -46,12 +46,16 @@ class CrossRegionStage:
         """
         # The first module has recorded the request as successful, but the other region can still refuse it.
         first = executed.outcome
-        unstored_changes = self._get_executor(admitted.authenticated.region).unstored_changes
-        async with unstored_changes.report_errors(first):
-            executed = await self._execute(await self._prepare_request_for_other_region(signed, admitted), executed)
+        change_results = self._get_executor(admitted.authenticated.region).change_results
+        async with change_results.report_errors(first):
+            elsewhere = await self._prepare_request_for_other_region(signed, admitted)
+            executed = await self._execute(elsewhere, executed)
         if executed.outcome.code:
-            await unstored_changes.report_refusal(first, executed.outcome.code)
+            await change_results.report_refusal(first, executed.outcome.code)
+        else:
+            await change_results.confirm(first)
         if executed.outcome.replication_message:
+            await self._get_executor(elsewhere.authenticated.region).change_results.confirm(executed.outcome)
             executed = await self._execute(admitted, executed)
         if executed.outcome.replication_message:
             raise FormatError("the modules of two regions exchanged too many replication messages")

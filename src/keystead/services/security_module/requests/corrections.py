@@ -1,63 +1,89 @@
-"""Lets a front end add to the audit trail that it could not store a change (``spec/audit-trail.md``, section 2)."""
+"""Records in the audit trail which changes a front end has stored (``spec/audit-trail.md``, section 2)."""
 
-from collections import OrderedDict
-from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import RecordBlock
-from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS
-from keystead.core.protocols.aws_json.extension import ENCRYPT_OPERATION, REKEY_BATCH_OPERATION, REKEY_OPERATION
+from keystead.core.audit.unstored_changes import UNCONFIRMED_CODE
+from keystead.core.audit.writing import AuditTrail
 from keystead.core.protocols.module_session.work import WorkItemResult
+from keystead.errors import NotWrittenDown
 from keystead.primitives.digest import sha256
 from keystead.services.security_module.requests.audit_trail import build_audit_block
 from keystead.services.security_module.requests.stages import AuthenticatedRequest, RequestWithDecryptedKeys
 
-MAX_CORRECTABLE_CHANGES: Final = 4_096
-_OPERATIONS_THAT_USE_KEYS: Final = frozenset({ENCRYPT_OPERATION, REKEY_OPERATION, REKEY_BATCH_OPERATION})
-"""These can create a key, but their result has left the module either way. A front end must not disown a use."""
+MAX_UNCONFIRMED_CHANGES: Final = 4_096
+CONFIRMATION_TIMEOUT_MS: Final = 10_000
 
 
-class CorrectableChanges:
-    """The audit records of the most recent changes, by ticket. Owned by the event loop."""
+class UnconfirmedChanges:
+    """Awaits a front end's report for each change, and corrects the unconfirmed ones. Owned by the event loop."""
 
-    def __init__(self, record: Callable[[RecordBlock], None]) -> None:
-        """``record`` appends a block to the audit trail."""
-        self._record = record
-        self._blocks: OrderedDict[str, RecordBlock] = OrderedDict()
+    def __init__(self, trail: AuditTrail) -> None:
+        """Take over the changes that ``trail`` has left unconfirmed."""
+        self._trail = trail
+        self._blocks = trail.unconfirmed
+        self._inherited = frozenset(self._blocks)
+        """Changes from before the restart. Their tickets are lost, so no report can arrive."""
+        self._has_unwritten_confirmations = False
 
     def add_ticket(
-        self,
-        verified: AuthenticatedRequest | WorkItemResult,
-        opened: RequestWithDecryptedKeys | WorkItemResult,
-        outcome: WorkItemResult,
-        now: int,
+        self, verified: AuthenticatedRequest, opened: RequestWithDecryptedKeys, outcome: WorkItemResult, now: int
     ) -> WorkItemResult:
-        """Return the outcome of a recorded request, with a ticket if it is a change that has yet to be stored."""
-        if isinstance(verified, WorkItemResult) or isinstance(opened, WorkItemResult):
-            return outcome
-        if not opened.operation.mutates or opened.operation.name in _OPERATIONS_THAT_USE_KEYS:
-            return outcome
+        """Return the outcome of a recorded change, with a ticket if the front end has yet to store something."""
         block = build_audit_block([verified], [opened], [outcome], (), now)
+        if block is None or outcome.code:
+            return outcome
         # The encoding of a secret body relies on an outcome without a message.
-        if block is None or outcome.code or type(outcome.body) is bytearray:
+        if (outcome.change is None and not outcome.replication_message) or type(outcome.body) is bytearray:
+            self._has_unwritten_confirmations = True
             return outcome
         # Anyone may send control messages, but only the service that submitted the request knows its proof.
         ticket = sha256(verified.item.proof).hex()
         self._blocks[ticket] = block
-        self._blocks.move_to_end(ticket)
-        if len(self._blocks) > MAX_CORRECTABLE_CHANGES:
-            self._blocks.popitem(last=False)
+        if len(self._blocks) > MAX_UNCONFIRMED_CHANGES:
+            self._correct(next(iter(self._blocks)), UNCONFIRMED_CODE)
         return replace(outcome, message=ticket)
 
-    def record_correction(self, ticket: str, code: str, now: int) -> bool:
-        """Append a copy of a change's record with this code; return False if the ticket is unknown, used or too old.
+    def record_result(self, ticket: str, code: str) -> bool:
+        """Confirm a change, or correct it with ``code``; return False if no such report is awaited.
 
-        The first record stays, and everything but the code is the module's own. Raises NotWrittenDown.
+        Raises NotWrittenDown.
         """
-        block = self._blocks.pop(ticket, None)
-        if block is None or block.time + CORRECTION_WINDOW_MS < now:
+        if ticket not in self._blocks or ticket in self._inherited:
             return False
-        self._record(replace(block, time=now, uses=tuple([replace(use, code=code) for use in block.uses])))
+        if code:
+            self._correct(ticket, code)
+        else:
+            del self._blocks[ticket]
+            self._has_unwritten_confirmations = True
+        self.write_confirmations_if_idle()
         return True
+
+    def write_confirmations_if_idle(self) -> None:
+        """Write the confirmations unless more are about to arrive, so that concurrent changes share one sync."""
+        if not self._blocks:
+            with suppress(NotWrittenDown):  # ``settle`` tries again
+                self._write_confirmations()
+
+    def settle(self, now: int) -> None:
+        """Correct the changes whose reports are overdue, and write the confirmations; raises NotWrittenDown."""
+        for ticket, block in list(self._blocks.items()):
+            # The clock may have been set back.
+            if ticket in self._inherited or abs(now - block.time) > CONFIRMATION_TIMEOUT_MS:
+                self._correct(ticket, UNCONFIRMED_CODE)
+        self._write_confirmations()
+
+    def _write_confirmations(self) -> None:
+        if self._has_unwritten_confirmations:
+            self._trail.record_confirmations()
+            self._has_unwritten_confirmations = False
+
+    def _correct(self, ticket: str, code: str) -> None:
+        """Append a copy of a change's record. The first record stays, and all but the code is the module's own."""
+        block = self._blocks[ticket]
+        uses = tuple([replace(use, code=code) for use in block.uses])
+        # With the current time, readers would not find the record that this corrects after a long downtime.
+        self._trail.record(replace(block, time=max(block.time, self._trail.last_record_time), uses=uses))
+        del self._blocks[ticket]

@@ -17,14 +17,14 @@ other requests. The outcomes are written to the audit trail before any of them l
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
-from keystead.core.audit.blocks import RecordBlock
-from keystead.core.audit.unstored_changes import MIN_FORMAT_LEVEL_FOR_CORRECTIONS
+from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.context import AuditDataForBatchItems
+from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.ports import Buffer, Clock
 from keystead.core.protocols.module_session.work import (
@@ -50,7 +50,7 @@ from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
-from keystead.services.security_module.requests.corrections import CorrectableChanges
+from keystead.services.security_module.requests.corrections import UnconfirmedChanges
 from keystead.services.security_module.requests.forwarded import PendingKeyUpdateQueue
 from keystead.services.security_module.requests.new_material import KeyMaterialCommitTracker
 from keystead.services.security_module.requests.records import (
@@ -139,10 +139,10 @@ class RequestExecutor:
         sessions: SessionManager,
         event_log: EventLog,
         peers: ExternalPartyInterfaces,
-        record: Callable[[RecordBlock], None],
+        trail: AuditTrail,
         clock: Clock,
     ) -> None:
-        """Set up the caches and the authorizer. ``record`` appends a block to the audit trail."""
+        """Set up the caches and the authorizer."""
         self._clock = clock
         self._sessions = sessions
         self._event_log = event_log
@@ -152,9 +152,8 @@ class RequestExecutor:
         self._cache = DecryptedKeyRecordCache(vault)
         self._rollback_guard = RollbackGuard()
         self._material_guard = KeyMaterialCommitTracker()
-        self._record = record
-        self._format_level = vault.permitted_level
-        self.correctable_changes = CorrectableChanges(record)
+        self._trail = trail
+        self.unconfirmed_changes = UnconfirmedChanges(trail)
         self.forwarded_changes = PendingKeyUpdateQueue()
         """Changes that the coordinator must store for services without write access."""
         self._unlogged_refusals: Counter[tuple[str, str]] = Counter()
@@ -240,7 +239,7 @@ class RequestExecutor:
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
             block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
-                self._record(block)
+                self._trail.record(block)
             self._queue_writes_of_forwarded_requests(with_keys, outcomes)
             self._add_tickets_to_changes(verified, with_keys, outcomes, now)
             return encode_response_frame(ResponseFrame(tuple(outcomes)))
@@ -257,11 +256,13 @@ class RequestExecutor:
         now: int,
     ) -> None:
         # A front end sends its report to every module, and those of earlier versions would close the connection.
-        if not self._format_level.allows(MIN_FORMAT_LEVEL_FOR_CORRECTIONS):
+        if not self._trail.has_confirmations:
             return
-        for index, outcome in enumerate(outcomes):
-            if outcome.change is not None or outcome.replication_message:
-                outcomes[index] = self.correctable_changes.add_ticket(verified[index], opened[index], outcome, now)
+        for index, request in enumerate(opened):
+            if type(request) is RequestWithDecryptedKeys and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
+                authenticated = cast("AuthenticatedRequest", verified[index])
+                outcomes[index] = self.unconfirmed_changes.add_ticket(authenticated, request, outcomes[index], now)
+        self.unconfirmed_changes.write_confirmations_if_idle()
 
     def _count_operations(self, items: Sequence[DecodedRequest | WorkItemResult]) -> None:
         for item in items:

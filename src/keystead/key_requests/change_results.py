@@ -1,4 +1,4 @@
-"""Tells the modules about changes that they recorded as successful, but that were not stored."""
+"""Tells the modules whether the changes that they approved were stored."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -9,12 +9,16 @@ from keystead.core.protocols.module_session.work import WorkItemResult
 from keystead.key_requests.ports import SecurityModules
 
 
-class UnstoredChangeReporter:
+class ChangeResultReporter:
     """Reports to the modules of one region. Stateless."""
 
     def __init__(self, modules: SecurityModules) -> None:
         """Report to ``modules``."""
         self._modules = modules
+
+    async def confirm(self, outcome: WorkItemResult) -> None:
+        """Report that the change in a module's outcome was stored."""
+        await self._report(outcome, "")
 
     async def report_refusal(self, outcome: WorkItemResult, error_code: str) -> None:
         """Report that the change in a module's outcome was not stored."""
@@ -32,7 +36,7 @@ class UnstoredChangeReporter:
     async def _report(self, outcome: WorkItemResult, code: str) -> None:
         # The message of a successful outcome is its ticket. Modules issue none for a use, or below format level 5.
         if outcome.message:
-            await self._modules.report_unstored_change(outcome.message, code)
+            await self._modules.report_change_result(outcome.message, code)
 
 
 def _choose_code(error: errors.KeysteadError) -> str:
