@@ -15,7 +15,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 PAGE = "disk-encryption.md"
 INIT = "keystead init --operator-key key --no-strict --start"
 WARNING = "no encryption is visible"
-WAIT_FOR_KEYS = "while ((SECONDS < 300)); do keystead status && exit; sleep 1; done; exit 1"
+WAIT_FOR_KEYS = "while ((SECONDS < 600)); do keystead status && exit; sleep 10; done; exit 1"
+"""Polls rarely, because each attempt competes with the starting services for the one processor."""
 
 
 def read_script(heading: str) -> str:
@@ -39,17 +40,26 @@ def machine(system: Path) -> Iterator[VirtualMachine]:
             machine.lose_power()
 
 
-def test_the_volume_opens_only_with_its_tpm_or_its_recovery_key(machine: VirtualMachine) -> None:
+def install_on_new_volume(machine: VirtualMachine) -> tuple[str, str]:
+    """Set up a host and power it off; return the volume's recovery key and the domain's ID."""
     machine.boot(tpm="own")
     recovery_key = re.findall(r"(?:[a-z]{8}-){7}[a-z]{8}", machine.run(read_script("Create the volume")))[0]
     assert WARNING not in machine.run(INIT)
     domain = machine.run("cat /var/lib/keystead/module-1/pin; sync").strip()
     machine.lose_power()
+    return recovery_key, domain
+
+
+def test_the_volume_is_encrypted_and_opens_unattended_with_its_tpm(machine: VirtualMachine) -> None:
+    _, domain = install_on_new_volume(machine)
     assert domain.encode() not in machine.data_disk.read_bytes()
 
     machine.boot(tpm="own")
     assert WARNING not in machine.run(WAIT_FOR_KEYS)
-    machine.lose_power()
+
+
+def test_with_another_tpm_the_volume_opens_only_with_its_recovery_key(machine: VirtualMachine) -> None:
+    recovery_key, domain = install_on_new_volume(machine)
 
     machine.boot(tpm="another")
     assert machine.try_run("systemctl start systemd-cryptsetup@keystead")[0]

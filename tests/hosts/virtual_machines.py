@@ -78,10 +78,13 @@ class VirtualMachine:
         # Inside a virtual machine without these flags, /dev/kvm can exist and yet run no ordinary kernel.
         has_kvm = Path("/dev/kvm").exists() and {"vmx", "svm"} & set(Path("/proc/cpuinfo").read_text().split())
         accelerator = "-accel kvm -cpu host" if has_kvm else "-accel tcg -cpu Nehalem"
+        # Emulation makes the kernel's mitigations of CPU flaws very slow. The disks need no syncs, because
+        # ``lose_power`` only kills QEMU.
         self._start(
             f"qemu-system-x86_64 {accelerator} -m 2G -nodefaults -display none -serial file:console.log"
-            " -kernel vmlinuz -initrd initrd.img -append 'root=/dev/vda rw console=ttyS0 quiet'"
-            " -drive file=root.img,format=raw,if=virtio -drive file=data.img,format=raw,if=virtio"
+            " -kernel vmlinuz -initrd initrd.img -append 'root=/dev/vda rw console=ttyS0 quiet mitigations=off'"
+            " -drive file=root.img,format=raw,if=virtio,cache=unsafe"
+            " -drive file=data.img,format=raw,if=virtio,cache=unsafe"
             " -chardev socket,id=tpm,path=tpm.sock -tpmdev emulator,id=tpm,chardev=tpm -device tpm-tis,tpmdev=tpm"
             " -chardev socket,id=agent,path=agent.sock -device virtio-serial -device virtio-rng-pci"
             " -device virtserialport,chardev=agent,name=agent"
