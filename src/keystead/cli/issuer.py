@@ -19,6 +19,7 @@ app = typer.Typer(
 
 @app.command()
 def put(  # noqa: PLR0913, options of a command
+    context: typer.Context,
     name: IssuerNameArgument,
     *,
     keys: Annotated[
@@ -41,10 +42,14 @@ def put(  # noqa: PLR0913, options of a command
         ),
     ] = False,
     url: Annotated[
-        str, typer.Option(help="Issuer URL (the iss claim) of the tokens.", show_default="https://NAME")
+        str, typer.Option(help="Issuer URL (the iss claim) of the tokens.", show_default="unchanged, or https://NAME")
     ] = "",
     subject_claim: Annotated[
-        str, typer.Option(metavar="CLAIM", help="Claim that identifies the token's subject.")
+        str,
+        typer.Option(
+            metavar="CLAIM",
+            help="Claim that identifies the token's subject. If omitted, an existing issuer keeps its claim.",
+        ),
     ] = "sub",
     membership_claim: Annotated[
         list[str] | None,
@@ -67,12 +72,14 @@ def put(  # noqa: PLR0913, options of a command
     """Register or replace an issuer, for example to update its keys, and print its ARN for trust policies."""
     from keystead.admin.iam.issuers import IssuerOptions, put_issuer
 
+    source = context.get_parameter_source("subject_claim")
+    is_claim_omitted = source is not None and source.name == "DEFAULT"
     options = IssuerOptions(
         keys=keys,
         url=url,
         audiences=tuple(audience or ()),
         accepts_aws_tokens=accept_aws_tokens,
-        subject_claim=subject_claim,
+        subject_claim=None if is_claim_omitted else subject_claim,
         membership_claims=tuple(dict.fromkeys(membership_claim or ())),
         accepts_access_tokens=accept_access_tokens,
     )

@@ -185,10 +185,19 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
 def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:
     shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")
     assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2] == ""
-    told = shell.run("put", "shop.example", "--audience", "other")[2]
+    told = shell.run("put", "shop.example", "--audience", "other", "--subject-claim", "sub")[2]
     assert "--subject-claim: was upn, is now sub" in told
     assert "--audience: was keys, is now other" in told
     assert "--keys: was supplied in a file, is now fetched" in told
+
+
+def test_new_keys_do_not_reset_who_a_token_stands_for(shell: Shell) -> None:
+    shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn", "--url", "https://shop.example/staff")
+    told = shell.put("shop.example", "--audience", "keys")[2]
+    assert "kept --url https://shop.example/staff" in told
+    assert "kept --subject-claim upn" in told
+    (issuer,) = shell.read_identity_store().issuers
+    assert (issuer.url, issuer.subject) == ("https://shop.example/staff", "upn")
 
 
 def test_ending_the_sessions_of_a_mistyped_subject_does_not_report_success(shell: Shell) -> None:

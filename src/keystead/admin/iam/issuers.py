@@ -62,11 +62,12 @@ class IssuerOptions(msgspec.Struct, frozen=True, kw_only=True):
     keys: Path | None
     """A file with the issuer's public keys; None to fetch them."""
     url: str
-    """Empty to use the issuer's name with ``https://``."""
+    """Empty to keep the stored URL, or else to use the issuer's name with ``https://``."""
     audiences: tuple[str, ...]
     accepts_aws_tokens: bool
     """Whether to also accept tokens whose audience is AWS STS."""
-    subject_claim: str
+    subject_claim: str | None
+    """None to keep the stored claim, or else to use ``sub``."""
     membership_claims: tuple[str, ...] = ()
     accepts_access_tokens: bool = False
 
@@ -83,16 +84,19 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         url=options.url or f"https://{name}",
         audiences=(*options.audiences, *([_AWS_STS_AUDIENCE] if options.accepts_aws_tokens else [])),
         keys=() if options.keys is None else _read_keys(options.keys),
-        subject=options.subject_claim,
+        subject="sub" if options.subject_claim is None else options.subject_claim,
         is_fetched=options.keys is None,
         membership_claims=options.membership_claims,
         accepts_access_tokens=options.accepts_access_tokens,
     )
     with lock_identity_store(data, "issuer-put") as credentials:
         stored, now = credentials.current, HostClock().now()
-        is_new = all(known.name != name for known in stored.issuers)
+        before = next((known for known in stored.issuers if known.name == name), None)
+        requested = issuer
+        if before is not None:
+            issuer = _keep_omitted_settings(before, requested, options)
         # If the issuer was removed earlier, its old sessions must not become valid again.
-        ended = add_revocation(stored.ended, f"{name}|", now, now) if is_new else stored.ended
+        ended = add_revocation(stored.ended, f"{name}|", now, now) if before is None else stored.ended
         changed = replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended)
         credentials.save_new_version(changed)
         account = stored.identities[0].account
@@ -100,9 +104,8 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         print_json(_build_report(issuer, account, ()))
     else:
         print_lines(issuer.format_arn(account))
-    for before in stored.issuers:
-        if before.name == name and (changes := list(_list_changed_settings(before, issuer))):
-            print_message(f"changed the settings of {name}; repeat every option that should stay:", *changes)
+    if before is not None:
+        _report_settings(before, requested, issuer)
     if issuer.accepts_access_tokens:
         print_message(
             "warning: every application that gets access tokens for these audiences can assume the roles of its users. "
@@ -112,6 +115,22 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
     if issuer.is_fetched:
         print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
     return ExitStatus.DONE
+
+
+def _keep_omitted_settings(before: issuers.Issuer, requested: issuers.Issuer, options: IssuerOptions) -> issuers.Issuer:
+    """Keep the settings that decide who a token stands for. A reset would admit other people, or bypass a Deny."""
+    subject = before.subject if options.subject_claim is None else requested.subject
+    return replace(requested, url=options.url or before.url, subject=subject)
+
+
+def _report_settings(before: issuers.Issuer, requested: issuers.Issuer, after: issuers.Issuer) -> None:
+    """Name the omitted settings that were kept, and those that have changed."""
+    if after.url != requested.url:
+        print_message(f"kept --url {after.url}")
+    if after.subject != requested.subject:
+        print_message(f"kept --subject-claim {after.subject}")
+    if changes := list(_list_changed_settings(before, after)):
+        print_message(f"changed the settings of {after.name}; repeat every option that should stay:", *changes)
 
 
 def _list_changed_settings(before: issuers.Issuer, after: issuers.Issuer) -> Iterator[str]:
