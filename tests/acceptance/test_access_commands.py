@@ -135,5 +135,7 @@ def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str,
     assert json.loads(run(f"key who {key} --json"))["callers"] == [{"name": user, "succeeded": 1, "failed": 1}]
     for command in ("audit show", "usage"):
         assert "GenerateDataKey" in run(f"{command} --key {key} --principal {user}")
-        assert "no record matches" in run(f"{command} --key {key} --principal misspelled")
+        printed = run(f"{command} --key {key} --principal misspelled")
+        assert "--principal misspelled names nothing" in printed
+        assert printed.count("names nothing") == 1
         assert "has the name misspelled" in run(f"{command} --key misspelled", ExitStatus.NOT_FOUND)

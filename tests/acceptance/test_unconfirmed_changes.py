@@ -22,8 +22,9 @@ def list_outcomes(services: ServiceProcesses, key: str) -> list[tuple[str, str]]
 def test_a_change_whose_front_end_was_killed_is_unconfirmed(tmp_path: Path) -> None:
     with running_services(tmp_path / "data") as services:
         client = services.create_client(retries={"total_max_attempts": 1})
-        key = client.create_key()["KeyMetadata"]["KeyId"]
-        client.create_alias(AliasName="alias/taken", TargetKeyId=key)
+        key, other = (client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
+        client.create_alias(AliasName="alias/free", TargetKeyId=key)
+        client.create_alias(AliasName="alias/taken", TargetKeyId=other)
         with pytest.raises(ClientError, match="AlreadyExistsException"):
             client.create_alias(AliasName="alias/taken", TargetKeyId=key)
         services.kill("cryptography")

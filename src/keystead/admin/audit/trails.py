@@ -1,7 +1,7 @@
 """``keystead audit``: prints the audit trails of a host, and verifies that they are complete and unchanged."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -329,25 +329,13 @@ def show_audit_records(
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
-    prefixes: set[str] = set()
-    selected = _collect_code_prefixes(select_entries(trails, audit_filter), prefixes)
+    search = AuditSearch(trails, audit_filter)
     format_entry = events.format_event_line if as_json else _format_entry
-    first = list(islice(selected, 1))
-    if terminal.stream_lines(map(format_entry, chain(first, selected))):
+    if terminal.stream_lines(map(format_entry, search.iter_entries())):
         require_intact_trails(trails)
-        explain_search(trails, audit_filter, has_matches=bool(first))
-        for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
-            if prefix in prefixes:
-                terminal.print_message(f"{prefix} {meaning}")
+        search.explain_missing_records()
+        search.explain_codes()
     return terminal.ExitStatus.DONE
-
-
-def _collect_code_prefixes(entries: Iterable[AuditEntry], prefixes: set[str]) -> Iterator[AuditEntry]:
-    """Yield the entries, and add the prefixes of their codes that need an explanation to ``prefixes``."""
-    for entry in entries:
-        if entry.use.code:
-            prefixes.update(filter(entry.use.code.startswith, _MEANING_BY_CODE_PREFIX))
-        yield entry
 
 
 def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
@@ -358,26 +346,61 @@ def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
     return parse_filter(msgspec.structs.replace(options, key=key), system.HostClock().now())
 
 
-def explain_search(trails: Sequence[StoredTrail], audit_filter: AuditFilter, *, has_matches: bool) -> None:
-    """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
-    if not has_matches:
-        terminal.print_message(
-            f"no record matches in the audit trails of {', '.join(trail.name for trail in trails) or 'this archive'}",
-            "check the spelling of the filters; other hosts and regions have their own audit trails",
-        )
-    shortened = [trail.name for trail in trails if trail.lacks_older_files]
-    if shortened and (audit_filter.key or audit_filter.principal or not has_matches):
-        terminal.print_message(f"older records of {', '.join(shortened)} are not here; to search them, add --archive")
+class AuditSearch:
+    """One search of audit trails, which can explain its result afterwards."""
 
+    def __init__(self, trails: Sequence[StoredTrail], audit_filter: AuditFilter) -> None:
+        """Search ``trails`` for the records that match the filter."""
+        self._trails = trails
+        self._filter = audit_filter
+        self._has_matches = False
+        self._code_prefixes: set[str] = set()
+        self._unmatched_options: dict[str, AuditFilter] = {}
+        """The options that no record has matched so far, each as a filter of its own."""
+        if audit_filter.principal:
+            self._unmatched_options[f"--principal {audit_filter.principal}"] = AuditFilter(
+                principal=audit_filter.principal
+            )
+        if audit_filter.key:
+            self._unmatched_options[f"--key {audit_filter.key}"] = AuditFilter(key=audit_filter.key)
 
-def select_entries(trails: Iterable[StoredTrail], audit_filter: AuditFilter) -> Iterator[AuditEntry]:
-    """Yield the matching entries, with the final outcome of each change."""
-    entries = merge(
-        *[trail.read_entries_with_corrections(audit_filter.since) for trail in trails], key=lambda entry: entry.time
-    )
-    # Corrections need a minute of entries in memory, so the criteria that they cannot affect come first.
-    by_request = msgspec.structs.replace(audit_filter, until=None, failed=False)
-    return filter(audit_filter.matches, apply_corrections(filter(by_request.matches, entries)))
+    def iter_entries(self) -> Iterator[AuditEntry]:
+        """Yield the matching entries in time order, with the final outcome of each change."""
+        # Corrections need a minute of entries in memory, so the criteria that they cannot affect come first.
+        by_request = msgspec.structs.replace(self._filter, until=None, failed=False)
+        corrected = apply_corrections(filter(by_request.matches, self._read_all_entries()))
+        for entry in filter(self._filter.matches, corrected):
+            self._has_matches = True
+            if entry.use.code:
+                self._code_prefixes.update(filter(entry.use.code.startswith, _MEANING_BY_CODE_PREFIX))
+            yield entry
+
+    def _read_all_entries(self) -> Iterator[AuditEntry]:
+        sources = [trail.read_entries_with_corrections(self._filter.since) for trail in self._trails]
+        for entry in merge(*sources, key=lambda entry: entry.time):
+            for option, criterion in list(self._unmatched_options.items()):
+                if criterion.matches(entry):
+                    del self._unmatched_options[option]
+            yield entry
+
+    def explain_missing_records(self) -> None:
+        """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
+        if not self._has_matches:
+            names = ", ".join(trail.name for trail in self._trails) or "this archive"
+            terminal.print_message(
+                f"no record matches in the audit trails of {names}",
+                *(f"{option} names nothing in the records that were searched" for option in self._unmatched_options),
+                "check the spelling of the filters; other hosts and regions have their own audit trails",
+            )
+        shortened = ", ".join(trail.name for trail in self._trails if trail.lacks_older_files)
+        if shortened and (self._filter.key or self._filter.principal or not self._has_matches):
+            terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
+
+    def explain_codes(self) -> None:
+        """Say what the outcomes of the changes that were not stored mean, if there were any."""
+        for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
+            if prefix in self._code_prefixes:
+                terminal.print_message(f"{prefix} {meaning}")
 
 
 def verify_trails(

@@ -6,11 +6,10 @@ import msgspec
 
 from keystead.admin.audit.trails import (
     AuditFilterOptions,
-    explain_search,
+    AuditSearch,
     find_trails,
     require_intact_trails,
     resolve_filter,
-    select_entries,
 )
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
@@ -40,10 +39,8 @@ def show_request_counts(
         raise UsageError("--csv and --json cannot be used together", "pass only one of them")
     audit_filter = resolve_filter(data, options)
     trails = find_trails(data, directories, archive)
-    reports = [
-        _build_report(*item)
-        for item in sorted(count_usage(select_entries(trails, audit_filter)).items(), key=_get_group_key)
-    ]
+    search = AuditSearch(trails, audit_filter)
+    reports = [_build_report(*item) for item in sorted(count_usage(search.iter_entries()).items(), key=_get_group_key)]
     if as_json:
         terminal.print_json(reports)
     elif as_csv:
@@ -54,7 +51,7 @@ def show_request_counts(
             table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)])
         create_console().print(table)
     require_intact_trails(trails)
-    explain_search(trails, audit_filter, has_matches=bool(reports))
+    search.explain_missing_records()
     return terminal.ExitStatus.DONE
 
 

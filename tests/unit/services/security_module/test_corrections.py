@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.audit.trails import StoredTrail, select_entries
+from keystead.admin.audit.trails import AuditSearch, StoredTrail
 from keystead.core.audit.reading import AuditEntry, AuditFilter, TrailReader
 from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE, apply_corrections
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
@@ -85,8 +85,8 @@ def read_outcomes(host: ModuleHost, directory: Path) -> list[str]:
     """Return the outcomes of CreateKey as ``keystead audit show`` reads them from the module's disk."""
     for number in host.log.files:
         (directory / f"{number}.log").write_bytes(host.log.read(number))
-    entries = select_entries([StoredTrail("module", directory)], AuditFilter(operation="CreateKey"))
-    return [entry.use.code for entry in entries]
+    search = AuditSearch([StoredTrail("module", directory)], AuditFilter(operation="CreateKey"))
+    return [entry.use.code for entry in search.iter_entries()]
 
 
 def create_key(front_end: FrontEnd) -> str:
@@ -157,6 +157,7 @@ def test_changes_in_two_regions_and_changes_with_nothing_to_store_are_confirmed(
         ("UntagResource", {"TagKeys": ["absent"]}),
     ]:
         assert regions.call(first, operation, KeyId=key, **parameters).status == 200
+        assert regions.settle()
         for region in (first, second):
             host = regions.of[region].domain.hosts[0]
             reader = TrailReader(changes=OPERATIONS_THAT_NEED_CONFIRMATION)
