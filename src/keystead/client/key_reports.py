@@ -14,6 +14,7 @@ from keystead.output import formatting
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
 
+_ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
 
 
@@ -24,7 +25,7 @@ class KeyReport(msgspec.Struct, frozen=True):
     arn: str
     names: list[str] | None
     state: str
-    """A key state of AWS KMS, or ``Suspended``."""
+    """A key state of AWS KMS, ``Suspended`` or ``RolledBack``."""
     spec: str
     usage: str
     origin: str
@@ -69,6 +70,11 @@ def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) ->
         formatting.create_console().print(table)
     else:
         print_message("no key matches" if words else "there are no keys yet; create one with keystead key create NAME")
+    if any(report.state == _ROLLED_BACK_STATE for report in reports):
+        print_message(
+            f"{_ROLLED_BACK_STATE}: the key cannot be used, because the database has lost changes to it",
+            "next: run keystead status on the host",
+        )
     return ExitStatus.DONE
 
 
@@ -126,6 +132,8 @@ def build_report(
 def _build_listed_key(found: Mapping[str, Any]) -> ListedKey:
     is_suspended = bool(found.get("IsSuspended"))
     report = build_report(found["KeyMetadata"], found["Aliases"], found["Tags"], is_suspended=is_suspended)
+    if found.get("IsRolledBack"):
+        report = msgspec.structs.replace(report, state=_ROLLED_BACK_STATE)
     return ListedKey(**msgspec.structs.asdict(report), kmip_client=found.get("KmipClient", ""))
 
 

@@ -10,6 +10,7 @@ from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
     KMIP_ATTRIBUTES_ATTACHMENT,
+    ROLLED_BACK_ATTACHMENT,
     TAGS_ATTACHMENT,
     KeyOwner,
     KeyRecord,
@@ -28,7 +29,7 @@ from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
 from keystead.persistence.value_lists import flatten_rows, round_up_row_count
 
-ROW_KIND_FOR_ROLLED_BACK_KEY: Final = "rolled_back"
+ROW_KIND_FOR_ROLLED_BACK_KEY: Final = ROLLED_BACK_ATTACHMENT
 """The ``kind`` in ``key_attachments`` of a row that flags a key for which the database has lost changes.
 
 The flag is stored there because it is then read together with the key, without an extra lookup.
@@ -66,7 +67,8 @@ FROM grant_retirers WHERE region = ? AND principal = ? AND key_id >= ? ORDER BY 
 SELECT_ALIASES_AND_TAGS_PAGE: Final = f"""
 SELECT key_id, head,
 (SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{ALIASES_ATTACHMENT}'),
-(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{TAGS_ATTACHMENT}')
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{TAGS_ATTACHMENT}'),
+(SELECT content FROM key_attachments WHERE key_attachments.key_id = keys.key_id AND kind = '{ROLLED_BACK_ATTACHMENT}')
 FROM keys WHERE account = ? AND region = ? AND key_id > ? ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_METADATA_PAGE: Final = "SELECT key_id, head FROM keys WHERE key_id > ? ORDER BY key_id LIMIT ?"
@@ -197,9 +199,11 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         return [
             (
                 KeyId(_require_str(key_id)),
-                _build_record_with_attachments(head, {ALIASES_ATTACHMENT: aliases, TAGS_ATTACHMENT: tags}),
+                _build_record_with_attachments(
+                    head, {ALIASES_ATTACHMENT: aliases, TAGS_ATTACHMENT: tags, ROLLED_BACK_ATTACHMENT: mark}
+                ),
             )
-            for key_id, head, aliases, tags in rows
+            for key_id, head, aliases, tags, mark in rows
         ]
 
     async def list_keys_with_retirable_grants(

@@ -9,7 +9,7 @@ from typing import Final
 
 from keystead.core.keys.attachments import decode_aliases, decode_tags
 from keystead.core.keys.description import describe_key_metadata, to_api_timestamp
-from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
+from keystead.core.keys.record import ALIASES_ATTACHMENT, ROLLED_BACK_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.operations.key_stores import is_key_store_connected
@@ -84,6 +84,7 @@ def _describe_key_for_search_result(context: OperationContext, key: VerifiedKeyR
         last_used_date=to_api_timestamp(metadata.used) if metadata.used else None,
         is_suspended=metadata.suspended is not None,
         kmip_client=None if metadata.kmip is None else metadata.kmip.owner,
+        is_rolled_back=ROLLED_BACK_ATTACHMENT in key.attachments or None,
     )
 
 

@@ -135,8 +135,9 @@ async function fetchNextPage({ text, state }, previous, onProgress, signal) {
     return { keys: [...keys.values()], position };
 }
 
-function parseKey({ KeyMetadata, IsSuspended, ...details }) {
-    return { ...KeyMetadata, ...details, state: getDisplayState(KeyMetadata.KeyState, IsSuspended) };
+function parseKey({ KeyMetadata, IsSuspended, IsRolledBack, ...details }) {
+    const state = IsRolledBack ? "RolledBack" : getDisplayState(KeyMetadata.KeyState, IsSuspended);
+    return { ...KeyMetadata, ...details, state };
 }
 
 function getAlias(key) {

@@ -617,6 +617,8 @@ class FoundKey(Shape, frozen=True, kw_only=True):
     """Whether the key is suspended. The key states of AWS KMS cannot express this."""
     kmip_client: str | None = None
     """The client whose KMIP object the key protects, if any."""
+    is_rolled_back: bool | None = None
+    """True if the key cannot be used because the database has lost changes to it. The other fields may be outdated."""
 
 
 class SearchKeysResponse(Shape, frozen=True, kw_only=True):
