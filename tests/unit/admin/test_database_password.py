@@ -53,3 +53,10 @@ def test_an_interrupted_replacement_can_be_repeated(
     database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
     found = {path.parent.name: path.read_text().strip() for path in state.glob(f"*/{production.PASSWORD_FILE}")}
     assert found == dict.fromkeys(ROLES, "*:*:*:*:new") | {"storage": "*:*:*:*:own"}
+
+
+@pytest.mark.usefixtures("state")
+def test_the_current_password_is_not_called_new(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for message in ("use the new password", "nothing was changed"):
+        database_password.replace_password(tmp_path, tmp_path / "new", as_json=False)
+        assert message in capsys.readouterr().err

@@ -91,6 +91,30 @@ def test_tls_added_later_gives_the_same_host(services: str) -> None:
     assert environment["AWS_CA_BUNDLE"] == str(later.root / "etc/keystead/tls.pem")
 
 
+def test_every_service_that_moves_to_another_address_is_named(capsys: Capture) -> None:
+    host = Host().init("--identity")
+    assert host.run(f"host endpoint {PUBLIC}") == 0
+    assert "the identity service now listens on 0.0.0.0 instead of 127.0.0.1" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("commands", "message"),
+    [
+        (["cores 3", "cores 3"], "nothing was changed"),
+        (["cores 3", "cores"], "removed the limit of 3 cores"),
+        (["declare-encryption --withdraw"], "no declaration to withdraw"),
+    ],
+)
+def test_a_command_says_if_it_changes_nothing_or_removes_a_limit(
+    commands: list[str], message: str, capsys: Capture
+) -> None:
+    host = Host().init()
+    for command in commands:
+        assert message not in capsys.readouterr().err
+        assert host.run(f"host {command}") == 0
+    assert message in capsys.readouterr().err
+
+
 def test_a_certificate_is_replaced_only_for_other_names() -> None:
     host = Host().init(PUBLIC)
     before = read_all(host.root / "etc")
@@ -198,7 +222,7 @@ def test_each_thing_that_a_host_lacks_goes_away_with_its_command(capsys: Capture
     assert list(host.list_missing()) == ["disk-encryption"]
 
 
-def test_an_operator_key_is_deleted_only_if_its_copy_is_good() -> None:
+def test_an_operator_key_is_deleted_only_if_its_copy_is_good(capsys: Capture) -> None:
     host = Host().init()
     key = Path("ada").read_bytes()
     HostDisk(host.state / "identity").write("operator_key", IDENTITY.key.dump())
@@ -216,6 +240,7 @@ def test_an_operator_key_is_deleted_only_if_its_copy_is_good() -> None:
     assert host.run(f"host remove-operator-key ada --copy-sha256 {hashlib.sha256(key).hexdigest()}") == 0
     assert not Path("ada").exists()
     assert Path("copy").read_bytes() == key
+    assert "the key is still on this host" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("command", ["init --operator-key ada", "host endpoint", "host add-service events"])

@@ -236,3 +236,12 @@ def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:
     configured = ["module-1", "module-2", "authentication", "cryptography", "link"]
     assert service_restarts.list_dependent_services("storage", configured) == []
     assert service_restarts.list_dependent_services("keystores", configured) == [*configured[2:4], *configured[:2]]
+
+
+def test_a_port_for_a_service_that_exists_is_not_ignored_silently(capsys: pytest.CaptureFixture[str]) -> None:
+    root = make_host("host", *INIT_OPTIONS["kmip"])
+    capsys.readouterr()
+    assert run_add_service(root, "kmip", "--kmip-port", "5698") == 0
+    printed = capsys.readouterr().err
+    assert "already had the kmip service" in printed
+    assert "--kmip-port" in printed

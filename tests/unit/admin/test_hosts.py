@@ -22,6 +22,7 @@ from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, make_domain_member, make_person, make_quorum_rule
 from tests.simulators.simulated_host import SeededRandomness
+from tests.unit.admin.test_host_services import make_host
 
 ADA = make_person("ada")
 NEW_MEMBER = make_domain_member("host-b-module-1")
@@ -149,3 +150,19 @@ def test_another_invitation_is_refused(tmp_path: Path, capsys: pytest.CaptureFix
 def test_a_join_request_with_another_fingerprint_is_not_accepted(join_request_file: Path, tmp_path: Path) -> None:
     with pytest.raises(ForbiddenError, match="fingerprint"):
         join_hosts.accept_join_request(tmp_path, join_request_file, "0000", as_json=False)
+
+
+def test_accepting_a_host_with_a_known_name_names_the_one_that_it_replaces(
+    join_request_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("password").write_text("of the database\n")
+    root = make_host("host-a")
+    domain = DataDirectory(root / "var/lib/keystead").read_installation().domain
+    for address in ("192.0.2.2:7700", "192.0.2.3:7700"):
+        assert "replaces" not in capsys.readouterr().err
+        file = edit_join_request(
+            join_request_file, domain=domain, host={"name": "host-b", "address": address, "modules": ["module-1"]}
+        )
+        join_hosts.accept_join_request(root, file, None, as_json=False)
+    assert "this replaces the host host-b at 192.0.2.2:7700" in capsys.readouterr().err

@@ -8,11 +8,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.domain.modules import add_module, remove_module
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.requests import RequestOptions
+from keystead.admin.recovery import commands
 from keystead.admin.recovery.commands import (
     MIN_PASSPHRASE_LENGTH,
+    RecoveryMemberFiles,
     begin_recovery,
     choose_passphrase,
     create_replacements_for_lost_modules,
@@ -29,10 +32,11 @@ from keystead.core.domain.change_request import (
     RecoverDomain,
     RenewSealingKey,
 )
-from keystead.core.domain.state import Member, MemberRole
+from keystead.core.domain.state import Member, MemberRole, RootSlotKind
 from keystead.core.protocols.module_session.messages import UNSOLICITED_CALL_NUMBER, encode_reply
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, PromiseBroken, UsageError
 from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.service_names import read_module_list
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
 from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
@@ -330,3 +334,56 @@ def test_only_its_owner_can_write_to_a_data_directory(
     with pytest.raises(ForbiddenError, match="belongs to another user"):
         write(region)
     assert sorted(region.rglob("*")) == before
+
+
+@pytest.fixture
+def medium(recovery_setup: RecoverySetup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RecoveryMemberFiles:
+    monkeypatch.setattr(commands, "_harden_process", lambda: None)  # it cannot be undone in the test's process
+    (tmp_path / "passphrase").write_text("six words that dice have chosen")
+    return RecoveryMemberFiles(recovery_setup.medium, tmp_path / "passphrase")
+
+
+def test_a_rejected_recovery_leaves_the_list_of_modules_alone(
+    recovery_setup: RecoverySetup, region: Path, medium: RecoveryMemberFiles, tmp_path: Path
+) -> None:
+    state = recovery_setup.domain.state
+    (region / "module-2").mkdir()
+    members = (select_recovery_member(state, None), *create_replacements_for_lost_modules(region, state))
+    change = RecoverDomain(tuple(sorted(members, key=lambda member: member.id)))
+    approved = tmp_path / "approved"
+    recovery_setup.domain.clock.time -= 30 * 86_400_000
+    approved.write_bytes(recovery_setup.domain.make_approved_request(change))
+    with pytest.raises(ForbiddenError, match="expired"):
+        commands.finish_recovery(region, approved, medium, as_json=False)
+    assert read_module_list(region) == ("module-1", "module-2")
+
+    recovery_setup.domain.clock.time = HostClock().now()
+    approved.write_bytes(recovery_setup.domain.make_approved_request(change))
+    commands.finish_recovery(region, approved, medium, as_json=False)
+    assert read_module_list(region) == ("module-3", "module-4")
+
+
+def test_nothing_is_attested_before_a_key_was_replaced(region: Path, medium: RecoveryMemberFiles) -> None:
+    output = region / "destruction"
+    with pytest.raises(NotFoundError, match="nothing to attest"):
+        commands.write_destruction_confirmation(medium, DomainDocumentLocation(data=region), output, as_json=False)
+    assert not output.exists()
+
+
+def test_an_existing_member_is_not_passed_off_as_new(
+    region: Path, medium: RecoveryMemberFiles, capsys: pytest.CaptureFixture[str]
+) -> None:
+    source = DomainDocumentLocation(data=region)
+    commands.create_offline_recovery_member(medium, source, region / "identity", as_json=False)
+    assert "no new one was created" in capsys.readouterr().err
+
+
+def test_a_recovery_warns_if_root_secrets_move_into_files(
+    recovery_setup: RecoverySetup, capsys: pytest.CaptureFixture[str]
+) -> None:
+    state = recovery_setup.domain.state
+    commands._warn_about_weaker_root_slots(state)  # noqa: SLF001
+    assert not capsys.readouterr().err
+    members = tuple(msgspec.structs.replace(member, slot=RootSlotKind.PKCS11) for member in state.members)
+    commands._warn_about_weaker_root_slots(msgspec.structs.replace(state, members=members))  # noqa: SLF001
+    assert "keep their root secrets in files" in capsys.readouterr().err

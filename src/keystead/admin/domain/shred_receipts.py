@@ -64,6 +64,13 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     if as_json:
         print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
     print_message(f"signed by {len(signatures)} members: {target}")
+    report = _build_report(receipts.RECEIPT_BODY_CODEC.decode(body), domain.state)
+    if report.outstanding:
+        print_message(
+            f"warning: the receipt says {report.status}, because these modules may still have the domain keys: "
+            f"{', '.join(report.outstanding)}",
+            "next: record that their keys are destroyed, and create a new receipt; see docs/how-to/shred-a-key.md",
+        )
     return ExitStatus.DONE
 
 

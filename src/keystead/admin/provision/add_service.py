@@ -112,6 +112,8 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
             service_restarts.start_service(service_name, dependents)
         else:
             print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
+    if service_name in host.configurations:
+        print_message(f"this host already had the {service_name} service, which keeps its configuration")
     _report_unapplied_options(host, options)
     if left_to_operator:
         print_message(
@@ -135,6 +137,7 @@ def _report_unapplied_options(host: _ExistingHost, options: HostOptions) -> None
         "--audit-keep": options.audit_keep != HostSettings().audit_keep,
         "--identity-tls-cert": options.identity_tls_cert,
         "--identity-tls-key": options.identity_tls_key,
+        "--kmip-port": options.kmip and options.kmip.port != schema.KMIP_PORT,
         "--kmip-tls-name": options.kmip and options.kmip.tls_names,
         "--kmip-tls-cert": options.kmip and options.kmip.tls_cert,
         "--kmip-tls-key": options.kmip and options.kmip.tls_key,

@@ -61,7 +61,10 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
                 open_directories.move_file_into_directory(target, Path(directory) / service, production.PASSWORD_FILE)
     if as_json:
         print_json({"roles": changed})
-    print_message(f"{', '.join(changed)} use the new password from their next connection on; next: the other hosts")
+    if _read_password_file(state, service_names.COORDINATOR_SERVICE) == old_password:
+        print_message(f"nothing was changed: {source} has the password that {', '.join(changed)} already use")
+    else:
+        print_message(f"{', '.join(changed)} use the new password from their next connection on; next: the other hosts")
     return ExitStatus.DONE
 
 

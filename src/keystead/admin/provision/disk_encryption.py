@@ -9,7 +9,7 @@ from keystead.admin.provision import existing_host
 from keystead.errors import UsageError
 from keystead.host import volumes
 from keystead.host.setup_record import read_setup_record, write_setup_record
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 _MAX_DESCRIPTION_CHARACTERS: Final = 200
 
@@ -41,7 +41,10 @@ def declare_encryption(root: Path, description: str | None, *, withdraws: bool, 
             'say what encrypts the disks, such as "EBS encryption"',
         )
     data = existing_host.find_state_directory(root)
-    write_setup_record(data, replace(read_setup_record(data), disk_encryption=text))
+    record = read_setup_record(data)
+    write_setup_record(data, replace(record, disk_encryption=text))
+    if withdraws and not record.disk_encryption:
+        print_message("there was no declaration to withdraw")
     if as_json:
         print_json({"disk_encryption": text})
     else:

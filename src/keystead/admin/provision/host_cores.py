@@ -2,10 +2,11 @@
 
 import re
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
+from keystead.admin.provision.existing_host import format_root_option
 from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import NotFoundError
@@ -48,8 +49,9 @@ def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
     }
     if not files:
         raise NotFoundError(f"there is no configuration in {directory}", "set up a host with keystead init")
-    for file, schema_type in files.items():
-        load(file, schema_type)  # so that none is changed if one is damaged
+    # Load all files first, so that none is changed if one is damaged.
+    configurations: list[Any] = [load(file, schema_type) for file, schema_type in files.items()]
+    limit = max(configuration.cores for configuration in configurations)
     changed = [str(file) for file in files if _set_cores_in_config_file(file, number)]
     effective_cores = cores.resolve_core_count(number)
     report = CpuCoresReport(
@@ -62,7 +64,13 @@ def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
         print_json(report)
     else:
         print_lines(f"front ends: {report.front_ends}, authentication services: {report.authentication_services}")
-    if changed:
+    if limit and not number:
+        print_message(
+            f"removed the limit of {limit} cores; to restore it: keystead host cores {limit}{format_root_option(root)}"
+        )
+    if not changed:
+        print_message("nothing was changed, because the configuration already has this number of cores")
+    else:
         print_message(
             "next: restart both services, such as with systemctl restart keystead-authentication keystead-cryptography"
         )

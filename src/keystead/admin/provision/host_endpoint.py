@@ -78,6 +78,8 @@ def _apply_options(root: Path, options: EndpointOptions) -> None:
     for name, configuration in desired.items():
         if configuration != current[name]:
             service_files.write_configuration(root, name, current[name], configuration)
+        if configuration.host != current[name].host:
+            print_message(f"the {name} service now listens on {configuration.host} instead of {current[name].host}")
     _restart_services(root, list(desired))
 
 

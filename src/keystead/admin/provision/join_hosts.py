@@ -249,8 +249,12 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
             f"the join request in {application} is for another domain", "check that you specified the right file"
         )
     service_config.parse_tcp_address(applicant.host.address)
-    hosts = [*(entry for entry in _read_other_hosts(root) if entry.name != applicant.host.name), applicant.host]
+    known = _read_other_hosts(root)
+    hosts = [*(entry for entry in known if entry.name != applicant.host.name), applicant.host]
     _write_file_listing_other_hosts(root, hosts)
+    for entry in known:
+        if entry.name == applicant.host.name and entry.address != applicant.host.address:
+            print_message(f"warning: this replaces the host {entry.name} at {entry.address}, which has the same name")
     if as_json:
         print_json(
             {"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": applicant.host.address}

@@ -12,7 +12,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusa
 from keystead.host import safe_paths, service_names
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import fsync_directory
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
 
 
@@ -59,7 +59,10 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json:
             f"the copy differs from {path}, so the key was not deleted",
             "copy the file again, and give the 64 digits that sha256sum prints for the copy",
         )
+    has_other_links = path.stat().st_nlink > 1
     _overwrite_and_delete(path, len(content))
+    if has_other_links:
+        print_message(f"warning: the key is still on this host, because {path} had another hard link")
     if as_json:
         print_json({"removed": str(path), "operator": operator.name})
     else:

@@ -23,7 +23,7 @@ from keystead.admin.recovery.member import (
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest, RecoverDomain
 from keystead.core.domain.recovery import plan_next_disaster_recovery_step
-from keystead.core.domain.state import DomainState, Member, MemberRole
+from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
     ModulePublicKeysResponse,
@@ -199,8 +199,11 @@ def create_offline_recovery_member(
     """Create a recovery member, and write its identity to a file."""
     domain, passphrase = read_domain(source), choose_passphrase(medium.passphrase_file)
     _harden_process()
+    is_new = not (medium.directory / module_file.FILE_NAME).is_file()
     with create_recovery_member(medium.directory, domain, passphrase) as member:
         identity = member.get_public_identity()
+    if not is_new:
+        print_message(f"{medium.directory} already has a recovery member, so no new one was created")
     _write_response(output, identity, ("add-module", "recovery", f"file:{output}", "--offline"), as_json=as_json)
     if not as_json:
         print_lines(identity.fingerprint)
@@ -225,12 +228,14 @@ def write_destruction_confirmation(
     Sealing keys are the private keys with which a module decrypts domain keys.
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
-        _write_response(
-            output,
-            member.confirm_sealing_keys_are_destroyed(),
-            ("record-destruction", f"file:{output}"),
-            as_json=as_json,
-        )
+        confirmation = member.confirm_sealing_keys_are_destroyed()
+        if not member.has_outstanding_sealing_keys():
+            raise NotFoundError(
+                "the domain lists no old sealing key of this recovery member, so there is nothing to attest",
+                "to replace the current key, run keystead recovery offer, have the request approved, "
+                "and repeat this command with up-to-date domain documents",
+            )
+        _write_response(output, confirmation, ("record-destruction", f"file:{output}"), as_json=as_json)
     return ExitStatus.DONE
 
 
@@ -253,7 +258,17 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
         change = plan_next_disaster_recovery_step(
             domain.state, returning, create_replacements_for_lost_modules(data.resolve(), domain.state)
         )
+    _warn_about_weaker_root_slots(domain.state)
     return write_request(source, domain, change, options)
+
+
+def _warn_about_weaker_root_slots(state: DomainState) -> None:
+    protected = [member.name for member in state.members if member.slot is not RootSlotKind.FILE]
+    if protected:
+        print_message(
+            f"warning: the new modules keep their root secrets in files, unlike {', '.join(protected)}. "
+            "After the recovery, replace them with modules that use memory or an HSM"
+        )
 
 
 def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, as_json: bool) -> int:
@@ -264,10 +279,14 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
     names = list_modules_added_by_recovery(data.resolve(), domain.state, request)
     documents = DomainTokenFiles(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
-    with _lock_data_directory(data), _open_recovery_member(medium, domain) as member:
+
+    def switch_to_new_modules() -> None:
         if names:
             service_names.write_module_list(data.resolve(), names)
-        version = member.apply_approved_change(request, documents)
+
+    with _lock_data_directory(data), _open_recovery_member(medium, domain) as member:
+        # A rejected request must leave the list alone, and a repetition after the publication could not write it.
+        version = member.apply_approved_change(request, documents, switch_to_new_modules)
     if as_json:
         print_json({"installed": version, "modules": names})
     elif names:

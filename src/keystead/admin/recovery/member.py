@@ -4,13 +4,14 @@ Its files are on a removable medium that can be unplugged at any moment. Each pr
 therefore stored durably before it is published.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC, hash_token
+from keystead.core.domain.state import SealingKeyStatus
 from keystead.core.protocols.module_session.messages import (
     ModulePublicKeysResponse,
     OfferResponse,
@@ -48,6 +49,13 @@ class RecoveryMember:
         """
         return OfferResponse(self._membership.propose_sealing_key(b""))
 
+    def has_outstanding_sealing_keys(self) -> bool:
+        """Return whether the domain waits for this member to attest that one of its sealing keys is destroyed."""
+        return any(
+            holder.module == self._state_store.identity.id and holder.fate is SealingKeyStatus.OUTSTANDING
+            for holder in self._membership.installed_domain.state.holders
+        )
+
     def confirm_sealing_keys_are_destroyed(self) -> SealingKeysDestroyedResponse:
         """Return a signed statement that this member's old sealing keys, which decrypted domain keys, are destroyed.
 
@@ -55,11 +63,14 @@ class RecoveryMember:
         """
         return SealingKeysDestroyedResponse(self._membership.attest_that_old_keys_are_destroyed())
 
-    def apply_approved_change(self, approved: ApprovedRequest, documents: DomainTokenFiles) -> int:
+    def apply_approved_change(
+        self, approved: ApprovedRequest, documents: DomainTokenFiles, on_verified: Callable[[], None] = lambda: None
+    ) -> int:
         """Apply an approved domain change on this member alone, and return the new domain version.
 
         The resulting domain token is published to ``documents``. Each step is durable, so the same request can be
-        resumed after an interruption. If this raises Refusal, nothing was published.
+        resumed after an interruption. If this raises Refusal, nothing was published. ``on_verified`` is called once
+        the request has passed all checks, before the token is published.
         """
         now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
         token = documents.last_started_domain_token
@@ -69,6 +80,7 @@ class RecoveryMember:
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
             raise PromiseBroken("a different recovery request is still in progress, and must be finished first")
         promise = self._membership.promise_to_install_domain_token(token, None, now)
+        on_verified()
         documents.write_installed_domain_token(version, token, {self._state_store.identity.id: promise})
         self._membership.install_token(token, (promise,), b"", now)
         return version
