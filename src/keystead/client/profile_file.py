@@ -15,7 +15,7 @@ PROFILE_NAME_PATTERN: Final = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
 _VALUE_PATTERN: Final = re.compile(r"[!-~]+")
 _SERVICE_PATTERN: Final = re.compile(r"\s*endpoint_url\s*=\s*(\S+)\s*")
 _CERTIFICATES_SETTING: Final = "keystead_ca_certificates"
-"""AWS clients ignore this setting. It takes the certificates to another computer, where ``ca_bundle`` is no use."""
+"""AWS clients ignore this setting. It takes the certificates to another computer, where ``ca_bundle`` names no file."""
 
 
 class Profile(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ class Proof(StrEnum):
 
 
 class BackupPolicy(msgspec.Struct, frozen=True):
-    """What operators have asked of the automatic backups."""
+    """The operators' settings for the automatic backups."""
 
     keys_digest: str
     """Identifies the settings of the backup writer, which the coordinator cannot read."""

@@ -1,4 +1,4 @@
-"""What an operator has told Keystead about one production host.
+"""An operator's declarations about one production host.
 
 The record is in the ``run`` directory, which backups leave out, because it does not hold for a restored host.
 """

@@ -106,7 +106,7 @@ def _read_mounts(system: Path) -> list[_Mount]:
 
 
 def _read_table(file: Path) -> list[list[str]]:
-    """Return the fields of each line that is no comment; nothing if the file cannot be read."""
+    """Return the fields of each line except comments; nothing if the file cannot be read."""
     try:
         lines = file.read_text(errors="surrogateescape").splitlines()
     except OSError:

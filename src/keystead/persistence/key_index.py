@@ -35,7 +35,7 @@ _SET_REPORTED: Final = "UPDATE records SET is_reported = ? WHERE key_id = ?"
 
 
 class IndexedKey(NamedTuple):
-    """What the index knows about a key."""
+    """A key's entry in the index."""
 
     current: tuple[Fingerprint, ...]
     is_reported: bool

@@ -100,7 +100,7 @@ def suggest_automatic_backups(data: Path) -> None:
 
 
 def describe_missing_root_secrets(state: DomainState, backup_version: int) -> str:
-    """Return what a restore needs besides an encrypted backup without root secrets, and whether that exists."""
+    """Name the secrets that restore an encrypted backup without root secrets, and say whether they exist."""
     needs = describe_needed_secrets(state, backup_version)
     if has_secret_outside_hosts(state, backup_version):
         return f"the backup has no root secrets, so a restore also needs {needs}"

@@ -93,7 +93,8 @@ def _build_report(
         return None, []
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
     recipients = [
-        RecipientReport(one.fingerprint, one.added, one.fingerprint in policy.drilled) for one in keys.recipients
+        RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in policy.drilled)
+        for recipient in keys.recipients
     ]
     catalog = continuous_files.read_catalog(data)
     failure = "" if catalog is None else catalog.failure
@@ -112,7 +113,7 @@ def _build_report(
         taken=last.taken,
         proof=last.proof,
         proved_at=next(
-            (one.taken for one in catalog.entries[::-1] if one.is_usable and one.proof is Proof.PROVED), None
+            (entry.taken for entry in catalog.entries[::-1] if entry.is_usable and entry.proof is Proof.PROVED), None
         ),
         restorable=last.is_usable and is_current and is_continued and can_be_opened,
         also_needs=None if last.has_root_secrets else advice.describe_needed_secrets(state, last.domain_version),
@@ -154,5 +155,7 @@ def describe_automatic_backups(report: AutomaticBackupReport, now: int) -> str:
 
 def describe_recipients(report: AutomaticBackupReport) -> str:
     """Return the text about the target and the recovery keys."""
-    names = [one.fingerprint + ("" if one.drilled else " (no drill yet)") for one in report.recipients]
+    names = [
+        recipient.fingerprint + ("" if recipient.drilled else " (no drill yet)") for recipient in report.recipients
+    ]
     return f"to {report.target}, for the recovery key{'s' * (len(names) > 1)} {', '.join(names)}"

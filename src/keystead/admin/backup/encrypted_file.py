@@ -28,7 +28,7 @@ _LABEL: Final = DomainSeparationLabel.BACKUP_DESCRIPTION
 
 
 class Description(msgspec.Struct, frozen=True, kw_only=True):
-    """What a restore needs to choose a backup, without reading all of it."""
+    """The facts by which a restore chooses a backup, without reading all of it."""
 
     name: str
     taken: int
@@ -70,7 +70,10 @@ def build_header(description: Description, recipients: Sequence[Recipient]) -> O
     stanzas = [
         *(age.wrap_file_key(file_key, recipient.public_key) for recipient in recipients),
         age.Stanza(_DESCRIPTION_STANZA, sealed),
-        *(age.Stanza(_TAG_STANZA, one.salt + Mac(one.tag_key).compute_tag(sealed)) for one in recipients),
+        *(
+            age.Stanza(_TAG_STANZA, recipient.salt + Mac(recipient.tag_key).compute_tag(sealed))
+            for recipient in recipients
+        ),
     ]
     return OpenedHeader(description, age.build_header(file_key, stanzas), file_key)
 

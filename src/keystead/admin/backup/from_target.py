@@ -168,8 +168,10 @@ def _restore(
     against = None if options.against is None else options.against.resolve()
     print_message("applying the later changes, and opening the keys")
     summary = commands.replay_changes_and_find_losses(directory, summary, against, replayed)
-    of_domain = [one for one in survey.streams if one.backups[0].opened.description.domain == summary.manifest.domain]
-    record_predecessors(directory, {one.id: one.last_number for one in of_domain if one.id})
+    of_domain = [
+        found for found in survey.streams if found.backups[0].opened.description.domain == summary.manifest.domain
+    ]
+    record_predecessors(directory, {found.id: found.last_number for found in of_domain if found.id})
     result = prove_backup(directory, summary.manifest.domain)
     changes, taken = summary.changes, summary.manifest.taken
     if changes is not None and source.until is not None and changes.keys_until < source.until:
@@ -203,14 +205,14 @@ def _choose_backups(survey: Survey, options: RestoreOptions) -> tuple[Stream, li
     until = options.source.until
     choices = []
     for stream in survey.streams:
-        named = [one for one in stream.backups if one.path.startswith(options.backup or "")]
-        if suitable := [one for one in named if until is None or one.opened.description.taken <= until]:
+        named = [backup for backup in stream.backups if backup.path.startswith(options.backup or "")]
+        if suitable := [backup for backup in named if until is None or backup.opened.description.taken <= until]:
             choices.append((stream, suitable))
     if not choices:
         raise _explain_missing_backup(survey, options)
     domains = {backups[0].opened.description.domain: backups[0] for _, backups in reversed(choices)}
     if len(domains) > 1:
-        listed = [f"{one.stream_id or one.path} for {_describe_backup(one)}" for one in domains.values()]
+        listed = [f"{newest.stream_id or newest.path} for {_describe_backup(newest)}" for newest in domains.values()]
         raise UsageError("the target has backups of several domains", f"choose with --backup: {'; '.join(listed)}")
     _require_single_history([stream for stream, _ in choices])
     for _, others in choices[1:]:

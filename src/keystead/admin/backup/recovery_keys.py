@@ -28,7 +28,7 @@ _MAX_KEY_FILE_BYTES: Final = 64 * 1024
 
 @dataclass(frozen=True)
 class Recipient:
-    """What a host needs to write backups for one recovery key. It opens no backup."""
+    """The keys with which a host writes backups for one recovery key. They open no backup."""
 
     public_key: str
     salt: bytes

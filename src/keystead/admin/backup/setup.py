@@ -99,7 +99,8 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
     known = {*former.fingerprints, *policy.recipients}
     for fingerprint in set(removed or ()) - known:
         raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
-    staying = () if removed is None else [one for one in former.recipients if one.fingerprint not in removed]
+    leaving = former.fingerprints if removed is None else removed
+    staying = [recipient for recipient in former.recipients if recipient.fingerprint not in leaving]
     keys = replace(former, recipients=tuple(staying))
     if new_key is not None:
         identity = keys_file.load_or_create_recovery_key(new_key, data, Path(settings.target))

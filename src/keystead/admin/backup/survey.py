@@ -68,7 +68,7 @@ class Stream(msgspec.Struct, frozen=True):
 
 
 class Survey(msgspec.Struct, frozen=True):
-    """What a target has for one recovery key."""
+    """The backups in a target, as one recovery key sees them."""
 
     streams: list[Stream]
     """The one that reaches furthest is first."""
@@ -110,7 +110,7 @@ def _list_files(open_directory: Callable[[str], BackupTarget]) -> Iterator[tuple
 
 
 def _read_stream(directory: BackupTarget, stream_id: str, backups: list[FoundBackup]) -> Stream:
-    # The names in the descriptions are authentic, so whoever renames files cannot make an old backup the newest.
+    # The names in the descriptions are authentic, so renaming files cannot make an old backup the newest.
     backups.sort(key=lambda backup: backup.opened.description.name, reverse=True)
     start = backups[0].opened.description.start
     if start is None or not stream_id:

@@ -118,7 +118,7 @@ def _serve_request(data: Path, installation: Installation, backup_id: str, direc
     try:
         content = read_regular_file(Path(request_name), directory_fd)
         database = _open_and_lock(f"{backup_id}{full_files.DATABASE_SUFFIX}", directory_fd)
-    finally:  # a request that stays would start the writer again and again
+    finally:  # a request that stays would restart the writer in a loop
         open_directories.remove_files(directory_fd, [request_name])
     with database:
         try:

@@ -39,4 +39,4 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
 
 
 def _list_directories(destinations: Iterable[str], root: Path) -> list[Path]:
-    return [prepend_root_directory(root, Path(one)) for one in destinations if "://" not in one]
+    return [prepend_root_directory(root, Path(destination)) for destination in destinations if "://" not in destination]

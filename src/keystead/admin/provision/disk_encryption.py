@@ -15,7 +15,7 @@ _MAX_DESCRIPTION_CHARACTERS: Final = 200
 
 
 def describe_exposure(data: Path) -> str:
-    """Return what a stolen disk would expose; empty if all is encrypted, visibly or by declaration."""
+    """Describe the data that a stolen disk would expose; empty if all is encrypted, visibly or by declaration."""
     places = [] if read_setup_record(data).disk_encryption else volumes.list_unencrypted(data)
     if not places:
         return ""

@@ -54,7 +54,7 @@ def is_in_containers(root: Path) -> bool:
 
 
 def format_root_option(root: Path) -> str:
-    """Return what to append to a ``keystead host`` command so that it changes the host under ``root``."""
+    """Return the option that makes a ``keystead host`` command change the host under ``root``."""
     return "" if root == Path("/") else f" --root {shlex.quote(str(root))}"
 
 

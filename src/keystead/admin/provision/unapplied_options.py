@@ -56,15 +56,19 @@ def report_unapplied_options(
             print_message(f"not applied again: {', '.join(unapplied)}", "change settings in the Helm chart's values")
         return unapplied
     try:
-        comparisons = [one for one in compare_options(options, installation, keys, credentials) if one.option in given]
+        comparisons = [
+            comparison
+            for comparison in compare_options(options, installation, keys, credentials)
+            if comparison.option in given
+        ]
     except OperatorError as error:
         print_message(f"the options were not compared with the host's settings: {error.problem}", error.next_step)
         return []
-    differing = [one for one in comparisons if not one.is_followed]
-    for how_to_change in dict.fromkeys(one.how_to_change for one in differing):
-        named = ", ".join(one.option for one in differing if one.how_to_change == how_to_change)
+    differing = [comparison for comparison in comparisons if not comparison.is_followed]
+    for how_to_change in dict.fromkeys(comparison.how_to_change for comparison in differing):
+        named = ", ".join(comparison.option for comparison in differing if comparison.how_to_change == how_to_change)
         print_message(f"not applied, because this host has another setting: {named}", how_to_change)
-    return [one.option for one in differing]
+    return [comparison.option for comparison in differing]
 
 
 def compare_options(
@@ -174,7 +178,7 @@ def _compare_files_of_services(options: HostOptions, configurations: Mapping[str
 
 
 def _compare_modules(options: HostOptions, configurations: Mapping[str, Any]) -> Iterator[Comparison]:
-    modules = {name: one for name, one in configurations.items() if names.is_security_module_name(name)}
+    modules = {name: module for name, module in configurations.items() if names.is_security_module_name(name)}
     setting = f"to apply: {_format_host_command(options, ('cores', options.cores), {})}"
     yield Comparison("--cores", options.cores == configurations[names.FRONT_END_SERVICE].cores, setting)
     yield Comparison("--modules", options.modules == len(modules), f"to add or remove modules, see {_MODULES_PAGE}")
@@ -239,7 +243,7 @@ def _suggest_editing(field: str, *services: str) -> str:
 
 
 def _identify_hsm(hsm: HardwareSecurityModule) -> str:
-    """Return what tells an HSM from others. The PIN file is left out, because each service has its own copy."""
+    """Return the settings that identify an HSM, without the PIN file, of which each service has its own copy."""
     return repr([getattr(hsm, name) for name in HardwareSecurityModule.__struct_fields__ if name != "pin_file"])
 
 

@@ -255,7 +255,9 @@ def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], h
         )
     if all(module.reachable for module in domain.modules):
         return set()
-    return service_checks.find_running_modules([one.name for one in domain.modules], [other.name for other in hosts])
+    return service_checks.find_running_modules(
+        [module.name for module in domain.modules], [other.name for other in hosts]
+    )
 
 
 async def _read_key_status(

@@ -25,7 +25,7 @@ class MissingItem(msgspec.Struct, frozen=True):
 
 
 def list_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> list[MissingItem]:
-    """Return what the host of an absolute data directory lacks; nothing unless it is a production host."""
+    """Return the items that the host of an absolute data directory lacks; none unless it is a production host."""
     configuration = production.find_configuration_directory(data)
     if endpoint.isolation != SEPARATE_USERS_ISOLATION or configuration is None:
         return []
@@ -57,7 +57,7 @@ def _find_operator_keys(data: Path, root: Path, root_option: str) -> Iterator[Mi
         removing = f"keystead host remove-operator-key {shlex.quote(str(key))} --copy-sha256 DIGEST"
         yield MissingItem(
             "operator-key",
-            f"the operator key {key} is still on this host, so whoever takes the host can change the domain",
+            f"the operator key {key} is still on this host, so a thief of the host can change the domain",
             "copy it to another computer, run sha256sum on the copy, and let this command test the copy before it "
             f"deletes the key: {removing}{root_option}",
         )

@@ -150,7 +150,7 @@ class _RequestReader:
 
     def __init__(self, listeners: Sequence[int]) -> None:
         self._selector = selectors.DefaultSelector()
-        # Duplicates, because the originals are closed by whoever opened them.
+        # Duplicates, because the caller closes the originals.
         self._listeners = [socket.socket(fileno=socket.dup(descriptor)) for descriptor in listeners]
         self._received: dict[socket.socket, bytes] = {}
         for listener in self._listeners:

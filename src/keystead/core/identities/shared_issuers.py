@@ -62,7 +62,7 @@ _BY_HOST: Final[Mapping[str, SharedIssuer]] = MappingProxyType(
 
 
 def find_shared_issuer(url: str) -> SharedIssuer | None:
-    """Return what is known about the issuer with this URL; None unless it is a well-known shared issuer."""
+    """Return the well-known shared issuer with this URL, or None."""
     host, _, path = url.lower().removeprefix("https://").partition("/")
     shared = _BY_HOST.get(host)
     if shared is not None and path:

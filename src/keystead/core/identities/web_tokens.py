@@ -95,7 +95,7 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
         return {key: self.conditions[own] for key, own in own_keys.items() if own in self.conditions}
 
     def select_withheld_keys(self, keys: Iterable[str]) -> frozenset[str]:
-        """Return those of the policy condition keys that refer to a withheld claim, or to one of its members."""
+        """Return the policy condition keys that refer to a withheld claim, or to one of its members."""
         prefixes = tuple([f"{claim}." for claim in self.withheld_claims])
         return frozenset([key for key, path in self._find_claim_paths(keys) if f"{path}.".startswith(prefixes)])
 

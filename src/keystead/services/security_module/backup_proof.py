@@ -41,7 +41,7 @@ class ClosedKeys(msgspec.Struct):
 
 
 class ProofOutput(msgspec.Struct):
-    """What could be opened."""
+    """The result of opening a backup's keys."""
 
     problem: str = ""
     """Why no key could be tried."""

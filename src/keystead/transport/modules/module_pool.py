@@ -535,7 +535,7 @@ class ModulePool(ConnectedModules):
             if has_slow_items:
                 self._activity.record_request(now, is_slow=True)
             if waited >= SLOW_RESPONSE_THRESHOLD_SECONDS:
-                # A slow item is no sign of a slow module.
+                # A slow item does not mean that the module is slow.
                 if not has_slow_items or waited >= FRAME_TIMEOUT_SECONDS:
                     self._lower_module_priority(connection)
                 self._busy.pop(connection, None)

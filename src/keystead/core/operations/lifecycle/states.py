@@ -98,7 +98,7 @@ def schedule_key_deletion(
 def _identify_kmip_deleter(
     context: OperationContext, metadata: KeyMetadata
 ) -> Literal["client", "administrator"] | None:
-    """Return who deletes a KMIP object; None for other keys, and while older services could not read the answer."""
+    """Return the party that deletes a KMIP object; None for other keys, and while older services cannot read it."""
     if metadata.kmip is None:
         return None
     try:
