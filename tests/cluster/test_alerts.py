@@ -1,4 +1,4 @@
-"""Prometheus evaluates the shipped alerts about backups."""
+"""Prometheus evaluates the shipped alerts about backups and rolled-back keys."""
 
 import json
 import subprocess
@@ -11,6 +11,8 @@ RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "keystead.rules.ym
 TAKEN = "keystead_backup_timestamp_seconds"
 PROVED = 'keystead_backup_tested_timestamp_seconds{result="proved"}'
 CHECKED = 'keystead_backup_tested_timestamp_seconds{result="checked"}'
+BLOCKED_KEYS = "keystead_rolled_back_keys"
+REFUSED_RECORDS = "keystead_module_rolled_back_records_total"
 INTERVAL_SECONDS = 240
 STEPS = 3 * 86400 // INTERVAL_SECONDS
 AT_START = f"1+0x{STEPS}"
@@ -46,6 +48,20 @@ def test_the_alert_gives_the_age_of_the_last_proof(tmp_path: Path) -> None:
     }
     check = {"alertname": "KeysteadBackupNotProved", "eval_time": "3d", "exp_alerts": [alert]}
     run_rule_test(tmp_path, {PROVED: AT_START}, alert_rule_test=[check])
+
+
+@pytest.mark.parametrize(
+    ("series", "is_firing"),
+    [
+        ({BLOCKED_KEYS: "0 0 0 0", REFUSED_RECORDS: "3 3 3 3"}, False),
+        ({BLOCKED_KEYS: "0 0 0 1", REFUSED_RECORDS: "0 0 0 0"}, True),
+        ({BLOCKED_KEYS: "0 0 0 0", REFUSED_RECORDS: "0 0 0 1"}, True),
+    ],
+)
+def test_a_rolled_back_key_fires_its_alert_at_once(series: dict[str, str], tmp_path: Path, *, is_firing: bool) -> None:
+    query = 'count(ALERTS{alertstate="firing", alertname="KeysteadKeyRolledBack", severity="critical"})'
+    expected = [{"labels": "{}", "value": 1}] if is_firing else []
+    run_rule_test(tmp_path, series, promql_expr_test=[{"expr": query, "eval_time": "12m", "exp_samples": expected}])
 
 
 def run_rule_test(directory: Path, series: dict[str, str], **checks: object) -> None:
