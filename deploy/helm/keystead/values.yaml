@@ -50,8 +50,8 @@ cryptography:
   annotations: {}
   env: []
   # A NodePort or LoadBalancer also takes externalTrafficPolicy. Local keeps the clients' addresses, and is a LoadBalancer's default.
-  # Behind a load balancer that sends the PROXY protocol, list its addresses in trustedProxies.
-  service: {type: ClusterIP, port: 7600, annotations: {}}
+  # Behind a load balancer that sends the PROXY protocol, list its addresses in trustedProxies, as under identity and kmip.
+  service: {type: ClusterIP, port: 7600, annotations: {}, trustedProxies: []}
 
 # The endpoint of AWS STS and AWS IAM, if keystead init was run with --identity.
 identity:
@@ -60,7 +60,7 @@ identity:
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
   annotations: {}
   env: []
-  service: {type: ClusterIP, port: 7690, annotations: {}}
+  service: {type: ClusterIP, port: 7690, annotations: {}, trustedProxies: []}
 
 # The KMIP service, if keystead init was run with --kmip.
 kmip:
@@ -69,7 +69,7 @@ kmip:
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 512Mi}}
   annotations: {}
   env: []
-  service: {type: ClusterIP, port: 5696, annotations: {}}
+  service: {type: ClusterIP, port: 5696, annotations: {}, trustedProxies: []}
 
 link:
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
