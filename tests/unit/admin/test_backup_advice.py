@@ -5,6 +5,7 @@ import shlex
 import shutil
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -133,6 +134,14 @@ def test_no_unencrypted_backup_is_advised_once_the_upgrade_is_finished(host, tmp
     assert "--encrypt-with" in advice.format_backup_command(host.data)
     assert "kubernetes.md" in advice.suggest_proved_backup(host.data)
     assert "Add a recovery member" in read_status(host)[1][0]
+
+
+def test_the_job_of_the_chart_sends_the_operator_to_the_coordinators_pod_to_finish_the_upgrade(host, tmp_path):
+    assert advice.suggest_finishing_upgrade(host.data) == f"keystead upgrade finish --data {host.data}"
+    for module in host.data.glob("module-*"):
+        module.rename(tmp_path / module.name)
+    guide = (Path(__file__).parents[3] / "docs" / "how-to" / "kubernetes.md").read_text()
+    assert f"    {advice.suggest_finishing_upgrade(host.data).replace('NAMESPACE', 'kms')}\n" in guide
 
 
 def test_the_newest_backup_is_kept_and_reported_after_the_clock_was_set_back(host, tmp_path):

@@ -30,6 +30,9 @@ from keystead.services.coordinator.continuous_backup import state_files
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _SETUP_COMMAND: Final = "keystead backup setup"
+_FINISH_IN_POD_COMMAND: Final = (
+    "kubectl --namespace NAMESPACE exec keystead-coordinator-0 --container coordinator -- keystead upgrade finish --yes"
+)
 _RECOVERY_MEMBER_ADVICE: Final = "Add a recovery member (docs/how-to/disaster-recovery.md), and take another backup"
 
 
@@ -72,6 +75,13 @@ def _is_backed_up_by_job(data: Path) -> bool:
     with suppress(OSError, OperatorError):
         return not _has_local_modules(data)  # the chart's job assembles a data directory without them
     return False
+
+
+def suggest_finishing_upgrade(data: Path) -> str:
+    """Return the command that finishes the upgrade. The chart's job has no coordinator, so it names the pod."""
+    if production.find_configuration_directory(data) is None and _is_backed_up_by_job(data):
+        return _FINISH_IN_POD_COMMAND
+    return format_command("upgrade", "finish", data=data)
 
 
 def format_setup_command(data: Path) -> str:

@@ -132,8 +132,7 @@ def require_encrypted_backups(data: Path) -> None:
     create.require_installation(data)
     if asyncio.run(_read_format_level(data)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
         raise ForbiddenError(
-            "encrypted backups are unavailable until the upgrade is finished",
-            format_command("upgrade", "finish", data=data),
+            "encrypted backups are unavailable until the upgrade is finished", advice.suggest_finishing_upgrade(data)
         )
 
 
