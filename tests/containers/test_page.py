@@ -83,6 +83,16 @@ def check_tls(engine: Engine) -> None:
     engine.type(f"{IMAGE_PYTHON} -c {shlex.quote(CHECK_DATABASE_TLS_SCRIPT)}")
 
 
+def check_client_commands(engine: Engine) -> None:
+    """The image encrypts and decrypts a file by itself, with the credentials and the certificate that were copied."""
+    variables = "--env AWS_SHARED_CREDENTIALS_FILE=operator/credentials --env AWS_CA_BUNDLE=tls.pem"
+    variables += " --env AWS_DEFAULT_REGION=us-east-1 --env AWS_ENDPOINT_URL=https://localhost:7600"
+    client = f'docker run --rm --network host --user 0 --volume "$PWD:/here" --workdir /here {variables} keystead'
+    engine.type(CD_COMMAND, "echo payroll > note", f"{client} key create notes")
+    engine.type(CD_COMMAND, f"{client} encrypt --key notes note -o note.enc")
+    assert engine.type(CD_COMMAND, f"{client} decrypt note.enc") == "payroll"
+
+
 def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     entering, starting, copying, exporting, creating = pages.read_commands(PAGE, "Containers")
     engine.type("cd checkout", entering, starting, copying)
@@ -99,6 +109,7 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
 
     old = decrypted()
     check_tls(engine)
+    check_client_commands(engine)
     # The page copies the audit trail of module 1, which exists only once that module has served a request.
     engine.type(CD_COMMAND, "docker compose stop module-2")
     wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"{DECRYPT_COMMAND} {ENDPOINT}").returncode == 0)
@@ -115,7 +126,7 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypted() == old
     backing_up = [*pages.read_commands(PAGE, "Back up"), *pages.read_commands(PAGE, "Restore a backup")]
-    assert "proved" in engine.type(CD_COMMAND, *(one.replace("/mnt/backup", '"$PWD/backups"') for one in backing_up))
+    assert "proved" in engine.type(CD_COMMAND, *(line.replace("/mnt/backup", '"$PWD/backups"') for line in backing_up))
     engine.type(CD_COMMAND, copying.partition(" && ")[2])
     assert decrypted() == old
 
