@@ -383,6 +383,37 @@ def test_a_job_writes_encrypted_backups_without_the_coordinator(host: Service, t
 
 
 @pytest.mark.soak
+def test_the_job_of_a_test_copy_neither_deletes_nor_outranks_the_backups_of_the_original(
+    host: Service, tmp_path: Path
+) -> None:
+    target, key, copy = tmp_path / "target", tmp_path / "recovery.key", tmp_path / "copy"
+    target.mkdir()
+    run("backup", "keygen", "--recovery-key", key, "--output", tmp_path / "keys")
+    job = ("backup", "--to", target, "--encrypt-with", tmp_path / "keys", "--keep", "1", "--json", "--data")
+    source = ("--from", target, "--recovery-key", key)
+
+    def take_backup(data: Path) -> str:
+        return Path(json.loads(run(*job, data))["file"]).name
+
+    first = take_backup(host.data)
+    run("restore", *source, "--data", copy)
+    with running_keystead(copy):
+        of_copy = take_backup(copy)
+        assert sorted(file.name for file in target.iterdir()) == [first, of_copy]
+        # So far, nothing tells the copy from a replacement.
+        assert json.loads(run("backup", "drill", *source, "--json"))["backup"] == of_copy
+        create_ciphertext(host)
+        of_original = take_backup(host.data)
+        assert "both went on" in fail(ExitStatus.USAGE, "backup", "drill", *source)
+        of_copy = take_backup(copy)
+    assert sorted(file.name for file in target.iterdir()) == [of_original, of_copy]
+    refusal = fail(ExitStatus.USAGE, "restore", *source, "--data", tmp_path / "new")
+    (choice,) = re.findall(r"--backup: (\S+) for the original", refusal)
+    report = json.loads(run("restore", *source, "--backup", choice, "--data", tmp_path / "new", "--json"))
+    assert (report["backup"], report["opened_keys"]) == (of_original, 1)
+
+
+@pytest.mark.soak
 def test_a_bucket_gets_backups_and_loses_expired_ones(host: Service, tmp_path: Path, bucket: ObjectStore) -> None:  # noqa: F811
     options = ("--s3-settings", tmp_path / "s3.toml", "--recovery-key", tmp_path / "recovery.key")
     run("backup", "setup", "--to", "s3://backups/a/b", *options, "--keep", "1", "--keep-days", "0", "--data", host.data)

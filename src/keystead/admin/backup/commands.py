@@ -328,9 +328,14 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
     return ExitStatus.DONE
 
 
+def list_backup_files(directory: Path, suffix: str) -> list[Path]:
+    """Return the backups whose suffix matches this glob pattern, oldest first."""
+    return sorted(directory.glob(_BACKUP_NAME_GLOB + suffix))
+
+
 def delete_old_backups(directory: Path, suffix: str, keep: int | None) -> None:
     """Delete all but the ``keep`` newest backups with this suffix."""
-    for old in sorted(directory.glob(_BACKUP_NAME_GLOB + suffix))[:-keep] if keep is not None else ():
+    for old in list_backup_files(directory, suffix)[:-keep] if keep is not None else ():
         old.unlink()
         print_message(f"deleted: {old}")
 
@@ -341,9 +346,9 @@ def choose_backup_file(directory: Path, suffix: str) -> Path:
     After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
     """
     moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
-    for earlier in directory.glob(_BACKUP_NAME_GLOB + suffix):
+    for earlier in list_backup_files(directory, ".*"):
         with suppress(ValueError, OverflowError):
-            named = datetime.strptime(earlier.stem, _BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
+            named = datetime.strptime(earlier.name.partition(".")[0], _BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
             moment = max(moment, named + timedelta(seconds=1))
     return directory / (moment.strftime(_BACKUP_NAME_FORMAT) + suffix)
 

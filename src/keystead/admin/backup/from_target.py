@@ -215,8 +215,8 @@ def _choose_backups(survey: Survey, options: RestoreOptions) -> tuple[Stream, li
         listed = [f"{newest.stream_id or newest.path} for {_describe_backup(newest)}" for newest in domains.values()]
         raise UsageError("the target has backups of several domains", f"choose with --backup: {'; '.join(listed)}")
     _require_single_history([stream for stream, _ in choices])
-    for _, others in choices[1:]:
-        print_message(f"not using the backups in {others[0].stream_id or '.'}, which do not reach further")
+    for other, _ in choices[1:]:
+        print_message(f"not using {other.path}, which does not reach further")
     if others_count := sum(path.rpartition("/")[0] != choices[0][0].id for path in survey.rejected):
         print_message(f"ignoring {others_count} files of other hosts or times, which this recovery key does not open")
     return choices[0]
@@ -229,8 +229,8 @@ def _require_single_history(streams: list[Stream]) -> None:
         if original.has_continued_beside(furthest):
             raise UsageError(
                 "the target has backups of a host and of a restored or copied one, and both went on separately",
-                f"choose with --backup: {original.id} for the original, {_describe_end(original)}; "
-                f"{furthest.id} for the copy, {_describe_end(furthest)}",
+                f"choose with --backup: {original.path} for the original, {_describe_end(original)}; "
+                f"{furthest.path} for the copy, {_describe_end(furthest)}",
             )
 
 

@@ -2,10 +2,12 @@
 
 import os
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from keystead.admin.backup import advice, automatic_status, commands, create, recovery_keys, setup, writer
+from keystead.admin.backup.continuous_files import read_journal_checkpoint
 from keystead.admin.backup.scratch import create_scratch
 from keystead.core.backup_catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
@@ -14,6 +16,8 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.output.formatting import format_time
 from keystead.primitives.process_hardening import disable_memory_dumps
 from keystead.services.coordinator.continuous_backup.full_files import CIPHERTEXT_SUFFIX
+
+_DOMAIN_PREFIX_CHARACTERS: Final = 8
 
 
 def write_keys_file(recovery_files: list[Path], output: Path, *, as_json: bool) -> int:
@@ -48,10 +52,11 @@ def take_encrypted_backup(
     data = data.resolve()
     installation = create.require_installation(data)
     root_slots = root_slots or writer.includes_root_secrets(keys, create.verify_domain(data, installation.domain))
-    target = commands.choose_backup_file(directory.absolute(), CIPHERTEXT_SUFFIX)
-    with create_scratch() as copy, open_directory(target.parent) as directory_fd:
+    with create_scratch() as copy, open_directory(directory.absolute()) as directory_fd:
         taken = create.copy_snapshot(data, installation.domain, *copy, root_slots=root_slots)
         state = create.verify_domain(copy.directory, installation.domain)
+        suffix = _format_own_suffix(installation.domain, read_journal_checkpoint(copy.directory).epoch)
+        target = commands.choose_backup_file(directory.absolute(), suffix)
         manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
         entry, _, file = writer.encrypt_and_prove(copy, manifest, installation, keys, target.name, None)
         move_file_into_directory(directory_fd, file, target.name)
@@ -67,5 +72,20 @@ def take_encrypted_backup(
         print_lines(f"backup of {format_time(taken)}: encrypted, {entry.proof} and stored as {target}")
     if not entry.has_root_secrets:
         print_message(advice.describe_missing_root_secrets(state, state.version))
-    commands.delete_old_backups(directory, CIPHERTEXT_SUFFIX, keep)
+    commands.delete_old_backups(directory, suffix, keep)
+    _warn_about_other_backups(directory, suffix)
     return ExitStatus.DONE
+
+
+def _format_own_suffix(domain: str, epoch: int) -> str:
+    """Return the end of this installation's file names. Each restore starts an epoch, so a test copy has another."""
+    return f".{domain[:_DOMAIN_PREFIX_CHARACTERS]}-{epoch}{CIPHERTEXT_SUFFIX}"
+
+
+def _warn_about_other_backups(directory: Path, suffix: str) -> None:
+    files = commands.list_backup_files(directory, f".*{CIPHERTEXT_SUFFIX}")
+    if others := [file.name for file in files if not file.name.endswith(suffix)]:
+        print_message(
+            f"{directory} also has backups of another installation, or from before a restore, such as {others[-1]}",
+            "--keep never deletes them. Delete them when they are obsolete, and give a test copy another directory",
+        )

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup import encrypted_file
-from keystead.admin.backup.encrypted_file import OpenedHeader
+from keystead.admin.backup.encrypted_file import Description, OpenedHeader
 from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.bootstrap.runtime.continuous_backup import open_target
@@ -37,7 +37,7 @@ class FoundBackup(msgspec.Struct, frozen=True):
 
 
 class Stream(msgspec.Struct, frozen=True):
-    """The backups that one host has written with one stream key, or those that no continuous backup follows."""
+    """The backups that one host has written with one stream key, or that a job has written in one epoch."""
 
     id: str
     backups: list[FoundBackup]
@@ -48,8 +48,15 @@ class Stream(msgspec.Struct, frozen=True):
     last_number: int = 0
     """The highest number of any file that is named like a segment, even a damaged one."""
 
+    @property
+    def path(self) -> str:
+        """The value of ``--backup`` that chooses this stream."""
+        return self.id or self.backups[0].path
+
     def has_continued_beside(self, successor: "Stream") -> bool:
         """Whether this host went on after the other one was restored or copied from it."""
+        if not self.id:
+            return _has_job_continued(self.backups[0].opened.description, successor.backups[-1].opened.description)
         known = successor.backups[0].opened.description.predecessors.get(self.id)
         return known is not None and self.last_segment is not None and self.last_segment.link.number > known
 
@@ -67,6 +74,13 @@ class Stream(msgspec.Struct, frozen=True):
         return (*reached, not self.is_continued, time)
 
 
+def _has_job_continued(last: Description, first_of_successor: Description) -> bool:
+    """Whether a job took a backup after a later epoch began, which is the time of a restore, or wrote to its target."""
+    epoch = first_of_successor.checkpoint.epoch
+    is_written_later = first_of_successor.start is None and last.name > first_of_successor.name
+    return last.checkpoint.epoch < epoch and (is_written_later or last.taken > epoch)
+
+
 class Survey(msgspec.Struct, frozen=True):
     """The backups in a target, as one recovery key sees them."""
 
@@ -82,7 +96,7 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     root = str(Path(source.target).resolve().parent) if is_file else source.target
     open_directory = cache(partial(open_target, root, source.s3, max_s3_attempts=MAX_S3_ATTEMPTS))
     files = [("", Path(source.target).resolve().name)] if is_file else _list_files(open_directory)
-    found: dict[tuple[str, str], list[FoundBackup]] = {}
+    found: dict[tuple[str, str, int], list[FoundBackup]] = {}
     rejected = {}
     for stream_id, name in show_progress(files, "found {} backups".format):
         directory = open_directory(stream_id)
@@ -93,10 +107,13 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
             continue
         start = opened.description.start
         own_stream = "" if start is None or is_file else derive_stream_id(start.stream_key)
-        found.setdefault((own_stream, opened.description.domain), []).append(
+        job_epoch = 0 if own_stream else opened.description.checkpoint.epoch
+        found.setdefault((own_stream, opened.description.domain, job_epoch), []).append(
             FoundBackup(directory, stream_id, name, opened)
         )
-    streams = [_read_stream(open_directory(stream_id), stream_id, backups) for (stream_id, _), backups in found.items()]
+    streams = [
+        _read_stream(open_directory(stream_id), stream_id, backups) for (stream_id, *_), backups in found.items()
+    ]
     return Survey(sorted(streams, key=lambda stream: stream.rank, reverse=True), rejected)
 
 
