@@ -1,13 +1,17 @@
-"""Behind the shipped HAProxy configuration, every listener sees the client's address."""
+"""The shipped HAProxy configuration chooses the best host, and every listener behind it sees the client's address."""
 
+import csv
 import json
+import re
 import socket
 import ssl
 import subprocess
+import threading
 import tomllib
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPSConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -25,6 +29,7 @@ from tests.certificates import create_localhost_certificate
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.xdist_group("load_balancer")]
 PROXY, OTHER_PROXY, CLIENT = "127.0.0.2", "127.0.0.4", "127.0.0.3"
 LISTENERS = ("cryptography", "identity", "storage", "kmip")
+CONFIGURATION = (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -46,33 +51,105 @@ def proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
 def run_haproxy(service: Service, name: str, folder: Path, source: str = PROXY, check: str = "L7OK") -> Iterator[int]:
     """Run HAProxy in front of one listener, and yield its port once its health check has the given result."""
     port = tomllib.loads((service.data / "run" / f"{name}.toml").read_text())["port"]
-    lines = (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text().splitlines()
-    lines = [line for line in lines if "server host-" not in line]
+    text = re.sub(r" +server host-[bc] .*\n", "", CONFIGURATION)
+    text = text.replace("host-a.example:7600", f"127.0.0.1:{port} source {source}")
     # These are the changes that the file's comment asks for.
-    if name in {"storage", "kmip"}:
-        lines = [line for line in lines if "http" not in line]
-    if name == "kmip":
-        lines = [line.replace("check-ssl verify none", "") for line in lines]
-    lines.append(f"    server host ipv4@127.0.0.1:{port} source {source} tcp-ut 2s")
-    lines += ["global", "    stats socket unix@stats", ""]
+    if name != "cryptography":
+        backend = "ready" if name == "identity" else "running"
+        (settings,) = re.findall(rf"(?m)^backend {backend}\n((?: .*\n)+)", text)
+        text = f"{text.partition('frontend keystead')[0]}frontend {name}\n bind :7600\n default_backend copy\n"
+        text += "backend copy\n" + " default-server no-check-ssl\n" * (name == "kmip") + settings
+    with run_configuration(text, folder) as balancer_port:
+        wait_until(lambda: {server["check_status"] for server in read_servers(folder)} >= {check})
+        yield balancer_port
 
-    def has_check_result() -> bool:
-        with socket.socket(socket.AF_UNIX) as connection:
-            if connection.connect_ex(str(folder / "stats")):
-                return False
-            connection.sendall(b"show stat\n")
-            with connection.makefile() as statistics:
-                return f",{check}" in statistics.read()
 
+@contextmanager
+def run_configuration(text: str, folder: Path) -> Iterator[int]:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        (folder / "haproxy.cfg").write_text("\n".join(lines).replace("bind :7600", f"bind fd@{listener.fileno()}"))
+        text = text.replace("bind :7600", f"bind fd@{listener.fileno()}")
+        (folder / "haproxy.cfg").write_text(f"{text}global\n stats socket unix@stats\n")
         command = ["haproxy", "-db", "-f", "haproxy.cfg"]
         with subprocess.Popen(command, cwd=folder, pass_fds=[listener.fileno()]) as balancer:
             try:
-                wait_until(has_check_result)
                 yield listener.getsockname()[1]
             finally:
                 balancer.kill()
+
+
+def read_servers(folder: Path) -> list[dict[str, str]]:
+    """Return HAProxy's statistics of each server in each backend."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        if connection.connect_ex(str(folder / "stats")):
+            return []
+        connection.sendall(b"show stat\n")
+        with connection.makefile() as statistics:
+            return [row for row in csv.DictReader(statistics) if row["svname"].startswith("host-")]
+
+
+@contextmanager
+def run_front_end(state: str, certificate: Path, key: Path) -> Iterator[int]:
+    """Yield the port of a stand-in that gives every request the health of this state, or refuses connections."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(503 if state == "running" else 200)
+            self.end_headers()
+            health = {"state": state, "primary": state == "with-primary"}
+            self.wfile.write(json.dumps(health, separators=(",", ":")).encode())
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    if state == "dead":
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            yield closed.getsockname()[1]
+        return
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(certificate, key)
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+        server.handle_error = lambda *_: None  # checks end their connections abruptly
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    "states",
+    [
+        ("dead", "dead", "ready"),
+        ("dead", "dead", "running"),
+        ("running", "running", "ready"),
+        ("running", "ready", "with-primary"),
+    ],
+    ids="-".join,
+)
+def test_new_connections_go_to_the_best_host_although_it_is_the_busiest(
+    states: tuple[str, ...], tmp_path: Path
+) -> None:
+    certificate, key = create_localhost_certificate(tmp_path)
+    context = ssl.create_default_context(cafile=certificate)
+    text = CONFIGURATION.replace("default-server send-proxy-v2 check-send-proxy", "")
+
+    def has_checked_all() -> bool:
+        servers = read_servers(tmp_path)
+        results = {(server["status"], server["check_status"][2:] == "OK") for server in servers}
+        return bool(servers) and results <= {("UP", True), ("DOWN", False), ("no check", False)}
+
+    with ExitStack() as stack:
+        for host, state in zip("abc", states, strict=True):
+            port = stack.enter_context(run_front_end(state, certificate, key))
+            text = text.replace(f"host-{host}.example:7600", f"127.0.0.1:{port}")
+        port = stack.enter_context(run_configuration(text, tmp_path))
+        wait_until(has_checked_all)
+        clients = [stack.enter_context(closing(HTTPSConnection("localhost", port, context=context))) for _ in range(10)]
+        for client in clients:
+            client.connect()
+        for client in clients:
+            client.request("GET", "/")
+            assert json.load(client.getresponse())["state"] == states[-1]
 
 
 def send(service: Service, port: int, scope: str, line: str, body: bytes = b"", **headers: str) -> int:

@@ -237,6 +237,9 @@ def test_the_last_host_decrypts_in_emergency_mode_until_a_primary_returns(site: 
     assert not last.run(f"find {PUBLIC_DIRECTORY} -name emergency")
     last.run(f"{turning_on} --yes")
     require_only_decryption()
+    balanced = [site.create_client(retries=SINGLE_ATTEMPT_RETRIES) for _ in range(10)]
+    retry_until_success(lambda: balanced[0].decrypt(CiphertextBlob=sealed))
+    assert {get_outcome(other.decrypt, CiphertextBlob=sealed) for other in balanced} == {"served"}
 
     last.lose_power()
     last.boot()
@@ -495,6 +498,9 @@ def remove_all_other_hosts(site: Site, survivor: Machine) -> None:
     wait_until(
         lambda: get_outcome(site.create_client(survivor.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )
+    printed = joining.wait_for_status(survivor, "the database goes on without")
+    assert "so changes wait" not in printed
+    assert "although it runs" not in printed
     joining.approve(
         site, survivor, pages.substitute(removing, {"host-a host-b": " ".join(host.name for host in others)})
     )
