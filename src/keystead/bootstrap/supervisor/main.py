@@ -156,8 +156,13 @@ async def _start_and_watch_services(
     plan: StartupPlan, supervisor: Supervisor, ready: Callable[[], object], timeout_seconds: float | None
 ) -> None:
     """Start all services, then watch the module list, the object store and requests for backups until cancelled."""
+    loop = asyncio.get_running_loop()
+    started_at = loop.time()
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
+    banner = format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at)
+    # Before the banner: whoever has seen it can rely on the watchdog to keep restarting the supervisor.
     ready()
+    try_print_lines(*banner.split("\n"))
     writers = [watch_backup_requests(location.directory) for location in plan.region_directories]
     await asyncio.gather(_watch_module_list(plan, supervisor, regions), _watch_object_store(plan, supervisor), *writers)
 
@@ -282,8 +287,6 @@ def _describe_what_startup_awaits(supervisor: Supervisor) -> str:
 
 
 async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tuple[supervised.RegionSpec, ...]:
-    loop = asyncio.get_running_loop()
-    started_at = loop.time()
     first, *further = plan.region_directories
     # The first region creates the keys of the services and the root user that all regions share.
     served = await _start_region(plan, first, supervisor)
@@ -312,7 +315,6 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
             plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_service_url
         )
         endpoint.write_endpoint_file(location.directory, endpoints)
-    try_print_lines(*format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at).split("\n"))
     return regions
 
 

@@ -1,8 +1,10 @@
 """The text that ``keystead up`` prints when keys can be used, or when they cannot."""
 
+import asyncio
 import re
 
 import msgspec
+import pytest
 
 from keystead.bootstrap.supervisor import main
 from keystead.bootstrap.supervisor.main import format_ready_banner
@@ -65,3 +67,25 @@ def test_a_startup_timeout_is_reported_as_a_timeout(monkeypatch, tmp_path) -> No
     with (tmp_path / "watchdog").open("wb") as watchdog:
         assert main.supervise("", watchdog.fileno(), is_restart=False) == 1
     assert told[0] == "a service did not respond in time"
+
+
+def test_the_watchdog_is_told_before_the_banner_is_printed(monkeypatch, tmp_path) -> None:
+    """If the supervisor died in between, the watchdog would take the next error for a failed start, and give up."""
+
+    async def start_nothing(*_):
+        return ()
+
+    def die(*_):
+        raise InterruptedError
+
+    async def start():
+        supervisor = main.Supervisor(print, main.SystemRandomness())
+        await main._start_and_watch_services(PLAN, supervisor, lambda: told.append("ready"), None)  # noqa: SLF001
+
+    told = []
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(main, "_start_all_services", start_nothing)
+    monkeypatch.setattr(main, "try_print_lines", die)
+    with pytest.raises(InterruptedError):
+        asyncio.run(start())
+    assert told == ["ready"]
