@@ -27,7 +27,7 @@ from keystead.core.keys.repository import (
 from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
-from keystead.persistence.value_lists import flatten_rows, round_up_row_count
+from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 
 ROW_KIND_FOR_ROLLED_BACK_KEY: Final = ROLLED_BACK_ATTACHMENT
 """The ``kind`` in ``key_attachments`` of a row that flags a key for which the database has lost changes.
@@ -78,14 +78,13 @@ SELECT_KEYS_AWAITING_REPLICATION: Final = (
 COUNT_KEYS_SQL: Final = "SELECT CAST(coalesce(sum(amount), 0) AS BIGINT) FROM living_keys"
 
 
-_SELECT_RECORD_IN_BATCH: Final = """
-SELECT key_id, CAST(NULL AS TEXT), '', CAST(NULL AS BIGINT), head, account, region FROM keys WHERE key_id = {0}
-UNION ALL SELECT key_id, NULL, '', version, token, NULL, NULL FROM key_tokens WHERE key_id = {0}
-UNION ALL SELECT key_id, NULL, kind, 0, content, NULL, NULL FROM key_attachments WHERE key_id = {0}
-"""
-_SELECT_ALIAS_IN_BATCH: Final = """
-SELECT key_id, name, '', NULL, NULL, account, region FROM aliases
-WHERE account = ? AND region = ? AND name = ?
+_SELECT_WANTED_RECORDS: Final = """
+SELECT key_id, CAST(NULL AS TEXT), '', CAST(NULL AS BIGINT), head, account, region FROM wanted
+CROSS JOIN keys ON key_id = id
+UNION ALL SELECT key_id, NULL, '', version, token, NULL, NULL FROM wanted
+CROSS JOIN key_tokens ON key_id = id
+UNION ALL SELECT key_id, NULL, kind, 0, content, NULL, NULL FROM wanted
+CROSS JOIN key_attachments ON key_id = id
 """
 
 
@@ -93,14 +92,22 @@ WHERE account = ? AND region = ? AND name = ?
 def build_records_query(keys: int, aliases: int) -> str:
     """Return a query for the records of several keys, which are given by ID or by alias.
 
-    Its parameters are the account, region and name of each alias four times, followed by each key ID three times. Each
-    row has a key ID, then an alias name or NULL, and then the columns of ``SELECT_KEY_RECORD``.
+    Its parameters are the account, region and name of each alias, followed by the key IDs. Each row has a key ID, then
+    an alias name or NULL, and then the columns of ``SELECT_KEY_RECORD``.
 
-    Each key has its own SELECTs. With a list of IDs, PostgreSQL scans whole tables until it has statistics on them,
-    such as after a bulk import.
+    CROSS JOIN looks up each key in an index. With a plain join or a list of IDs, PostgreSQL scans whole tables until it
+    has statistics on them, such as after a bulk import.
     """
-    by_alias = _SELECT_RECORD_IN_BATCH.format(f"({SELECT_ALIAS_TARGET})") + "UNION ALL" + _SELECT_ALIAS_IN_BATCH
-    return "UNION ALL".join([by_alias] * aliases + [_SELECT_RECORD_IN_BATCH.format("?")] * keys)
+    key_ids = f"VALUES {build_placeholders(keys, 'TEXT')}"
+    if not aliases:
+        return f"WITH wanted (id) AS ({key_ids}) {_SELECT_WANTED_RECORDS}"
+    return f"""
+WITH named AS (
+SELECT key_id, name, account, region FROM (VALUES {build_placeholders(aliases, "TEXT", "TEXT", "TEXT")}) AS names
+CROSS JOIN aliases ON account = column1 AND region = column2 AND name = column3
+), wanted (id) AS (SELECT key_id FROM named {f"UNION ALL {key_ids}" if keys else ""})
+{_SELECT_WANTED_RECORDS} UNION ALL SELECT key_id, name, '', NULL, NULL, account, region FROM named
+"""  # noqa: S608 - question marks
 
 
 class SqlKeyReader(KeyReader, SealedMetadataReader):
@@ -135,8 +142,8 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         keys = {(query.key_id,): None for query in queries if isinstance(query, KeyIdQuery)}
         aliases = {(q.account, q.region, q.name): None for q in queries if isinstance(q, AliasQuery)}
         # Clients can send any name. PostgreSQL rejects this character, which would fail the queries of other clients.
-        key_rows = [row * 3 for row in keys if "\0" not in row[0]]
-        alias_rows = [row * 4 for row in aliases if "\0" not in "".join(row)]
+        key_rows = [row for row in keys if "\0" not in row[0]]
+        alias_rows = [row for row in aliases if "\0" not in "".join(row)]
         if not key_rows and not alias_rows:
             return [None] * len(queries)
         statement = build_records_query(round_up_row_count(key_rows), round_up_row_count(alias_rows))

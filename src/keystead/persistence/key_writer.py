@@ -75,13 +75,19 @@ MAX_USES_PER_STATEMENT: Final = 64
 
 
 @cache
-def build_last_use_update_sql(keys: int) -> str:
-    """Return ``UPDATE_KEY_METADATA_SQL`` for several keys. It returns the IDs of the keys that it changed."""
+def build_last_use_update_sql(keys: int, *, may_change_indexes: bool) -> str:
+    """Return ``UPDATE_KEY_METADATA_SQL`` for several keys. It returns the IDs of the keys that it changed.
+
+    SQLite rewrites the index of every column that a statement sets, even to the same value. That would double the pages
+    that a last use writes. Without ``may_change_indexes``, the statement therefore skips keys that need new values.
+    """
     placeholders = build_placeholders(keys, "BLOB", "BLOB", "BLOB", "BIGINT", "TEXT", "TEXT", "TEXT", "BLOB")
+    assignments = ", head_domain_key = new.column3, unsettled = new.column4" if may_change_indexes else ""
+    conditions = "" if may_change_indexes else "AND (head_domain_key, unsettled) = (new.column3, new.column4)"
     return f"""
-UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3, unsettled = new.column4
+UPDATE keys SET head = new.column1, head_hash = new.column2 {assignments}
 FROM (VALUES {placeholders}) AS new
-WHERE key_id = new.column5 AND account = new.column6 AND region = new.column7 AND head_hash = new.column8
+WHERE key_id = new.column5 AND account = new.column6 AND region = new.column7 AND head_hash = new.column8 {conditions}
 RETURNING key_id
 """  # noqa: S608 - question marks
 
@@ -125,12 +131,10 @@ class SqlKeyWriter(KeyWriter):
         # A statement can change a row only once. The last use of a key was computed from its newest record.
         uses_by_key = {use.key_id: use for use in uses if use.head_domain_key in writable}
         # Sorted, so that concurrent transactions lock their rows in the same order.
-        rows = [_build_metadata_update_values(uses_by_key[key_id]) for key_id in sorted(uses_by_key)]
+        ordered = [uses_by_key[key_id] for key_id in sorted(uses_by_key)]
         written = []
-        for start in range(0, len(rows), MAX_USES_PER_STATEMENT):
-            part = rows[start : start + MAX_USES_PER_STATEMENT]
-            changed = await transaction.fetch(build_last_use_update_sql(round_up_row_count(part)), flatten_rows(part))
-            changes = [uses_by_key[key_id] for (key_id,) in changed]
+        for start in range(0, len(ordered), MAX_USES_PER_STATEMENT):
+            changes = await _update_last_uses(ordered[start : start + MAX_USES_PER_STATEMENT], transaction)
             await self._recorder.record_uses(changes, transaction)
             written += changes
         return written
@@ -217,6 +221,17 @@ async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Tran
 async def _is_domain_key_writable(domain_key: DomainKeyId, transaction: Transaction) -> bool:
     rows = await transaction.fetch_and_lock_rows(IS_DOMAIN_KEY_WRITABLE_SQL, (domain_key,))
     return bool(rows) and rows[0][0] == 1
+
+
+async def _update_last_uses(uses: Sequence[KeyChange], transaction: Transaction) -> list[KeyChange]:
+    """Write the metadata of the keys that have not changed since they were read, and return their changes."""
+    remaining = {use.key_id: use for use in uses}
+    written = []
+    for may_change_indexes in (False, True):
+        if rows := [_build_metadata_update_values(use) for use in remaining.values()]:
+            statement = build_last_use_update_sql(round_up_row_count(rows), may_change_indexes=may_change_indexes)
+            written += [remaining.pop(key_id) for (key_id,) in await transaction.fetch(statement, flatten_rows(rows))]
+    return written
 
 
 def _build_metadata_update_values(key: KeyChange) -> tuple[Value, ...]:

@@ -337,11 +337,18 @@ class _Transaction(database.Transaction):
         return False
 
 
+_ORDERED_JOIN_PATTERN: Final = re.compile(r"^CROSS JOIN (\w+) ON (.+)$", re.MULTILINE)
+"""SQLite's way to look up each row of the left table in the right one, whatever the statistics say."""
+_LATERAL_JOIN_TEMPLATE: Final = r"CROSS JOIN LATERAL (SELECT * FROM \1 WHERE \2 OFFSET 0) AS \1"
+"""OFFSET keeps the planner from turning the subquery back into a plain join."""
+
+
 @cache
 def translate_statement(statement: str) -> str:
     """Translate a statement to PostgreSQL's dialect."""
     numbers = count(1)
     statement = statement.replace("AS BLOB)", "AS BYTEA)").replace("group_concat(", "string_agg(")
+    statement = _ORDERED_JOIN_PATTERN.sub(_LATERAL_JOIN_TEMPLATE, statement)
     return re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
 
 

@@ -178,3 +178,20 @@ def test_lost_uses_are_recovered_and_none_is_written_before(repository, tmp_path
             assert (await cluster.ports.reader.get_record(OTHER)).head == b"used"
 
     asyncio.run(script())
+
+
+def test_a_use_during_a_rotation_moves_the_key_to_the_new_domain_key(repository, tmp_path):
+    """Otherwise the rotation would count the key under a domain key that does not encrypt its metadata."""
+
+    async def script():
+        async with open_cluster(repository, tmp_path) as cluster, engine.open_database_context(repository) as database:
+            await cluster.ports.writer.apply(KeyTransaction((make_new_key_change(KEY), make_new_key_change(OTHER))))
+            await cluster.ports.fence.allow_writes(NEW, 1)
+            uses = [make_use(KEY, domain_key=NEW), make_use(OTHER)]
+
+            assert len(await cluster.ports.writer.record_uses(uses)) == len(uses)
+
+            rows = await database.fetch("SELECT key_id, head, head_domain_key FROM keys")
+            assert set(map(tuple, rows)) == {(use.key_id, b"used", use.head_domain_key) for use in uses}
+
+    asyncio.run(script())

@@ -11,6 +11,7 @@ import pytest
 
 from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
+from keystead.key_requests.batching import MAX_ITEMS_PER_BATCH
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
 from keystead.persistence.engine import is_postgresql_url, open_database_context, upgrade
@@ -47,13 +48,17 @@ Values: TypeAlias = tuple[str | int | bytes, ...]
 STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "read a key": (key_reader.SELECT_KEY_RECORD, lambda place: (place,) * 3),
     "find an alias": (key_reader.SELECT_ALIAS_TARGET, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
-    "read several keys": (key_reader.build_records_query(8, 0), lambda place: (place,) * 24),
+    "read several keys": (key_reader.build_records_query(8, 0), lambda place: (place,) * 8),
     "read keys by ID and by alias": (
         key_reader.build_records_query(4, 4),
-        lambda place: (ACCOUNTS[0], REGION, f"alias/{place}") * 16 + (place,) * 12,
+        lambda place: (ACCOUNTS[0], REGION, f"alias/{place}") * 4 + (place,) * 4,
     ),
     "record uses": (
-        key_writer.build_last_use_update_sql(8),
+        key_writer.build_last_use_update_sql(8, may_change_indexes=False),
+        lambda place: (b"head", bytes(32), NEW, 0, place, ACCOUNTS[0], REGION, bytes(32)) * 8,
+    ),
+    "record uses during a rotation": (
+        key_writer.build_last_use_update_sql(8, may_change_indexes=True),
         lambda place: (b"head", bytes(32), NEW, 0, place, ACCOUNTS[0], REGION, bytes(32)) * 8,
     ),
     "count keys": (key_reader.COUNT_KEYS_SQL, lambda _: ()),
@@ -198,3 +203,24 @@ def test_a_statement_scans_only_the_rows_that_it_needs(repository: str, name: st
         max(measure_statement_cost(repository, statement, values(place)) for place in PAGE_START_KEY_IDS)
         < KEY_COUNT / 4
     )
+
+
+async def _add_keys_without_statistics(url: str) -> None:
+    connection = await connect(url)
+    await connection.execute(
+        """INSERT INTO keys SELECT 'copy ' || number, account, region, head, head_hash, head_domain_key
+        FROM keys, generate_series(1, $1) AS number WHERE key_id = '0'""",
+        KEY_COUNT,
+    )
+    await connection.execute("INSERT INTO key_tokens SELECT key_id, 2, head_domain_key, head FROM keys")
+    await connection.close()
+
+
+def test_postgresql_reads_a_batch_of_records_by_index_before_it_has_statistics(shared_server: PostgresqlServer) -> None:
+    """As after a bulk import."""
+    url = shared_server.format_url(shared_server.create_database())
+    asyncio.run(_add_originals(url))
+    asyncio.run(_add_keys_without_statistics(url))
+    statement = key_reader.build_records_query(MAX_ITEMS_PER_BATCH, 0)
+    key_ids = tuple(f"{number:02x}" for number in range(MAX_ITEMS_PER_BATCH))
+    assert measure_statement_cost(url, statement, key_ids) < KEY_COUNT / 4

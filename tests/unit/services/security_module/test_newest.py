@@ -225,3 +225,12 @@ def test_maintenance_refuses_an_outdated_record(name: str) -> None:
     response = owner.domain.hosts[0].call(MAINTENANCE_REQUESTS[name](owner))
     assert isinstance(response, ErrorResponse)
     assert isinstance(response.to_exception(), RecordError)
+
+
+def test_an_announced_record_evicts_nothing_from_the_cache() -> None:
+    """It has no key material, so no request could use it."""
+    owner = Owner()
+    module = owner.domain.hosts[0].module
+    before = dict(module.executor.cache_sizes_in_bytes)
+    owner.front_end.announce_written_metadata(owner.record.head)
+    assert module.executor.cache_sizes_in_bytes == before

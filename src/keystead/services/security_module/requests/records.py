@@ -127,6 +127,10 @@ class DecryptedKeyRecordCache:
             self.cached_bytes -= self._opened.popitem(last=False)[1].size
         return opened
 
+    def open_without_caching(self, record: KeyRecord) -> VerifiedKeyRecord:
+        """Like ``open``, for a record that lacks the parts that requests need, and so would only evict useful ones."""
+        return self._vault.open_record(record)
+
     def clear(self) -> None:
         """Clear the cache, because the domain keys changed."""
         self._opened.clear()
@@ -185,7 +189,7 @@ class KeyRecordDecryptor:
         """
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
-                metadata = self._cache.open(record).metadata
+                metadata = self._cache.open_without_caching(record).metadata
                 self._rollback_guard.check(metadata, self._now, is_committed=True)
                 material_guard.mark_material_committed(metadata, self._now)
 
