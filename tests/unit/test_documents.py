@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from keystead import __version__
 from keystead.bootstrap import ServiceName
+from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.core.keys.specs import ALGORITHMS
 from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, ConditionValueSource
 from keystead.core.policy.principals import build_principal
@@ -170,3 +172,21 @@ def test_the_threat_model_names_the_source_of_condition_keys() -> None:
         {key for key, source in CONDITION_KEY_SOURCES.items() if source is ConditionValueSource.STORAGE_SERVICE},
         of_caller.keys(),
     ]
+
+
+@pytest.mark.parametrize(
+    ("file", "pattern"),
+    [
+        ("README.md", r"^This is version (\S+)\. "),
+        ("CHANGELOG.md", r"^## \[(\S+)\]"),
+        ("deploy/helm/keystead/Chart.yaml", r"^version: (\S+)"),
+    ],
+)
+def test_every_file_names_the_version_of_the_program(file: str, pattern: str) -> None:
+    assert re.findall(pattern, (ROOT / file).read_text(), re.MULTILINE)[0] == __version__
+
+
+def test_no_format_level_belongs_to_a_later_version() -> None:
+    """Messages name these versions as the ones to install."""
+    versions = [tuple(map(int, version.split("."))) for version in (__version__, *VERSION_BY_LEVEL.values())]
+    assert max(versions) == versions[0]
