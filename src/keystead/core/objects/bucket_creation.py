@@ -42,8 +42,10 @@ def parse_bucket_configuration(body: bytes) -> CreateBucketConfiguration:
 
 def check_new_bucket_name(bucket: str) -> None:
     """Raise ServiceError InvalidBucketName for a name that no new bucket may have."""
-    if _RESERVED_NAME_PATTERN.search(bucket):
-        raise ServiceError("InvalidBucketName", "The specified bucket is not valid.")
+    if reserved := _RESERVED_NAME_PATTERN.search(bucket):
+        raise ServiceError(
+            "InvalidBucketName", f"The specified bucket is not valid. Remove '{reserved[0]}' from its name."
+        )
 
 
 def choose_bucket_region(requested: str, signed: Region, served: Sequence[str]) -> Region:

@@ -58,7 +58,11 @@ def parse_object_metadata_headers(headers: Mapping[str, str]) -> dict[str, str]:
         if _USER_METADATA_PREFIX in name
     ]
     if sum(metadata_sizes) > MAX_USER_METADATA_BYTES:
-        raise ServiceError("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
+        raise ServiceError(
+            "MetadataTooLarge",
+            f"Your metadata headers exceed the maximum allowed metadata size. Their names and values have "
+            f"{sum(metadata_sizes)} bytes, and the limit is {MAX_USER_METADATA_BYTES}.",
+        )
     tags = parse_tagging_header(selected_headers.get(TAGGING_HEADER, ""))
     check_tags(tags)
     selected_headers[TAGGING_HEADER] = format_tagging_header(tags)

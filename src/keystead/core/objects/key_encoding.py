@@ -24,7 +24,11 @@ def encode_object_key(key: str) -> str:
     """Return the name of an object in the object store; raises ServiceError KeyTooLongError."""
     name = key.translate(_ESCAPE_TABLE)
     if len(name.encode()) > MAX_STORED_NAME_BYTES:
-        raise ServiceError("KeyTooLongError", "Your key is too long.")
+        raise ServiceError(
+            "KeyTooLongError",
+            f"Your key is too long. The limit is {MAX_STORED_NAME_BYTES} bytes in UTF-8, and each period, slash, "
+            "backslash and opening square bracket counts twice.",
+        )
     return name
 
 

@@ -98,7 +98,11 @@ def check_bucket_name(bucket: str) -> None:
     bucket.
     """
     if _BUCKET_NAME_PATTERN.fullmatch(bucket) is None:
-        raise ServiceError("InvalidBucketName", "The specified bucket is not valid.")
+        raise ServiceError(
+            "InvalidBucketName",
+            "The specified bucket is not valid. Its name must have 3 to 63 lower-case letters, digits, periods and "
+            "hyphens, must begin and end with a letter or digit, and must not look like an IP address.",
+        )
     if bucket == SYSTEM_BUCKET:
         raise ServiceError("AccessDenied", "This bucket is reserved for the storage service's internal data.")
 
@@ -128,7 +132,7 @@ def parse_bucket_and_key(path: bytes, host: str, domain: str) -> tuple[str, str]
     else:
         bucket, _, key = rest.partition("/")
     if len(key.encode()) > MAX_KEY_BYTES:
-        raise ServiceError("KeyTooLongError", "Your key is too long.")
+        raise ServiceError("KeyTooLongError", f"Your key is too long. The limit is {MAX_KEY_BYTES} bytes in UTF-8.")
     return bucket, key
 
 
