@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released import ReleasedInstallation, assert_responses_are_unchanged
 from tests.acceptance.service import REPOSITORY
@@ -144,6 +145,11 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
         site.type_command(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
     primary = servers["primary"]
     wait_for_status(primary, "may run a Patroni that loses keys")
+    assert "would skip version 0.4.0" in primary.try_run(upgrading).stdout
+    # The last release pins the same Patroni as this version, so the older one poses as the last release.
+    last_release = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
+    for host in hosts:
+        host.run(f"sed -i s/0.3.0/{last_release}/ /opt/keystead/lib/python*/site-packages/keystead/__init__.py")
     assert "run a version of Patroni that is too old" in primary.try_run(upgrading).stdout
     assert list_running_program_directories(primary) == {"/opt/keystead"}
 

@@ -6,11 +6,12 @@ from pathlib import Path
 import pytest
 
 from keystead.admin.provision import host_upgrade, systemd_units
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import publish_data_format_level
 
+OLD_VERSION = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
 OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
 OLD_UNITS = [
     f"keystead-{name}.service"
@@ -36,7 +37,7 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     def run(*command: str) -> str:
         ran.append(" ".join(command))
-        return RUNNING if "list-units" in command else "keystead 0.2.0\n" if "--version" in command else ""
+        return RUNNING if "list-units" in command else f"keystead {OLD_VERSION}\n" if "--version" in command else ""
 
     monkeypatch.setattr(sys, "prefix", "/opt/keystead-next")  # wherever the tests run
     monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
@@ -105,6 +106,25 @@ def test_services_that_the_older_version_lacks_are_stopped(
     host_upgrade.upgrade_host(back=True, as_json=True)
     assert "systemctl stop keystead-events.service" in commands
     assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
+
+
+def test_a_version_is_skipped_only_while_the_services_are_stopped(
+    commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skipped = OLD_VERSION
+    monkeypatch.setattr(sys.modules[__name__], "OLD_VERSION", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 2])
+    unit = tmp_path / "units" / "keystead-coordinator.service"
+    for back in (False, True):
+        before = unit.read_text()
+        with pytest.raises(ForbiddenError, match=f"would skip version {skipped}") as refusal:
+            host_upgrade.upgrade_host(back=back, as_json=True)
+        assert f"then keystead upgrade host{' --back' * back} on every host" in refusal.value.next_step
+        assert unit.read_text() == before
+        with monkeypatch.context() as stopped:
+            stopped.setattr(sys.modules[__name__], "RUNNING", "")
+            host_upgrade.upgrade_host(back=back, as_json=True)
+        assert unit.read_text() != before
+    assert list_restarted_services(commands) == []
 
 
 def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[str], tmp_path: Path) -> None:

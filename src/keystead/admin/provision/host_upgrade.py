@@ -98,16 +98,14 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     Each service must be ready before the next is restarted.
     """
     _require_systemd_host()
+    _reject_rolling_skip(back=back)
     if not back:
         database_upgrade.require_upgradable_server()
     installed = _restore_previous_units() if back else _install_new_units()
     if not back:
         database_users.issue_missing_certificates()
-    running = systemd_units.run_command(
-        "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
-    ).splitlines()
     progress = _read_progress()  # these units may have stopped since
-    ordered = sort_units_for_upgrade({line.split()[0] for line in running} | progress.keys())
+    ordered = sort_units_for_upgrade(_list_running_units() | progress.keys())
     new = systemd_units.render_units().keys() - installed.keys()
     for unit in reversed(ordered) if back else ordered:
         if re.sub("@[0-9]+", "@", unit) in new:
@@ -134,6 +132,41 @@ def _require_systemd_host() -> None:
             "this host has no systemd units",
             "if you use 'keystead up' or containers, follow docs/how-to/upgrade.md instead",
         )
+
+
+def _list_running_units() -> set[str]:
+    listing = systemd_units.run_command(
+        "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
+    )
+    return {line.split()[0] for line in listing.splitlines()}
+
+
+def _reject_rolling_skip(*, back: bool) -> None:
+    """Raise ForbiddenError if services would run beside those of a version that is not the next or the previous one."""
+    program = _find_program(_read_previous_units() if back else _read_installed_units())
+    if not Path(program).is_file() or not sort_units_for_upgrade(_list_running_units()):
+        return
+    version = _query_version(program)
+    oldest, newest = sorted(_parse_version(each)[:2] for each in (version, keystead.__version__))
+    skipped = [release for release in VERSION_BY_LEVEL.values() if oldest < _parse_version(release)[:2] < newest]
+    if not skipped:
+        return
+    command = "keystead upgrade host --back" if back else "keystead upgrade host"
+    raise ForbiddenError(
+        f"nothing was changed: this would skip version {' and '.join(skipped)}, "
+        f"and the services of {version} and {keystead.__version__} cannot run together",
+        f"go one version at a time, or run systemctl stop 'keystead-*' on every host, then {command} on every host, "
+        "then systemctl start keystead.target. Stopping destroys root secrets that are only in memory, "
+        'so first read "Skip versions" in docs/how-to/upgrade.md',
+    )
+
+
+def _query_version(program: str) -> str:
+    return systemd_units.run_command(program, "--version").split()[-1]
+
+
+def _read_previous_units() -> dict[str, str]:
+    return {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
 
 
 def _read_progress() -> dict[str, set[str]]:
@@ -163,7 +196,7 @@ def _restore_previous_units() -> dict[str, str]:
 
     The previous version's Patroni may be too old for a safe failover.
     """
-    previous = {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
+    previous = _read_previous_units()
     if not previous:
         raise ForbiddenError(
             "this host has no systemd units from a previous version to roll back to",
@@ -185,7 +218,7 @@ def _restore_previous_units() -> dict[str, str]:
 def _check_rollback_possible(program: str) -> None:
     """Raise ForbiddenError if the older ``program`` cannot read the data formats that a finished upgrade enabled."""
     needed = VERSION_BY_LEVEL.get(read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
-    version = systemd_units.run_command(program, "--version").split()[-1]
+    version = _query_version(program)
     if _parse_version(version) < _parse_version(needed):
         raise ForbiddenError(
             f"the upgrade was finished, so some data may be in formats that version {version} cannot read",
