@@ -24,6 +24,8 @@ OperatorId = NewType("OperatorId", bytes)
 DomainKeyId = NewType("DomainKeyId", bytes)
 
 PARTITION: Final = "aws"
+OWN_ACCOUNT_ROLE_PREFIX: Final = f"arn:{PARTITION}:iam:::role/"
+"""In AssumeRoleWithWebIdentity, an ARN without an account names a role of the installation's own account."""
 MULTI_REGION_PREFIX: Final = "mrk-"
 """Prefix of the ids of multi-Region keys. It sorts after all other key ids."""
 _KEY_ID_PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")

@@ -279,10 +279,14 @@ def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     key = re.search(
         r"The key (\S+) was created, but its alias was not", page.get_by_role("alert").locator(".notice").inner_text()
     )[1]
-    page.get_by_label("Alias").fill("whole")
+    page.get_by_label("Alias").fill("alias/whole")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="whole")).to_be_visible()
-    assert kms.describe_key(KeyId="alias/whole")["KeyMetadata"]["KeyId"] == key
+    confirm_change(page, "Add alias", "The alias is added.", Alias="alias/whole-again")
+    assert {alias["AliasName"] for alias in kms.list_aliases(KeyId=key)["Aliases"]} == {
+        "alias/whole",
+        "alias/whole-again",
+    }
 
     kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
     confirm_change(page, "Rotate now", "The key is rotated.")

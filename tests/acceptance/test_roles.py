@@ -298,7 +298,7 @@ def test_a_person_signs_in_and_needs_no_access_key(
         "-m",
         "keystead",
         "login",
-        f"{ACCOUNT_ARN_PREFIX}:role/people",
+        "people",
         "--issuer",
         provider.url,
         "--json",

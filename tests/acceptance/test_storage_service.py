@@ -468,7 +468,8 @@ def test_data_keys_are_rewrapped_under_another_key(storage, bucket, tmp_path, mo
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
     assert "nothing was rewrapped" in run_keystead_command("objects", "rewrap", bucket, "--prefix", "typo/").stderr
-    done = run_keystead_command("objects", "rewrap", bucket, "--key-id", after, "--progress", str(progress), "--json")
+    kms.create_alias(AliasName=f"alias/{bucket}", TargetKeyId=after)
+    done = run_keystead_command("objects", "rewrap", bucket, "--key-id", bucket, "--progress", str(progress), "--json")
     assert json.loads(done.stdout) == {"bucket": bucket, "done": 2, "failed": 0}, done.stderr
     assert not progress.exists()
     kms.disable_key(KeyId=before)

@@ -334,7 +334,7 @@ def abandon_pending_change(
 @app.command("discard-damaged")
 def discard_damaged_key_data(
     context: typer.Context,
-    keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
+    keys: Annotated[list[str], typer.Argument(help="Names, IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
     """Discard damaged parts of customer keys to unblock a domain key rotation. The request shows what will be lost."""
     from keystead.admin.domain.changes import build_change_to_discard_damaged_data

@@ -9,9 +9,11 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 def login(  # noqa: PLR0913, options of a command
-    role: Annotated[str, typer.Argument(help="ARN of the role to assume.")],
+    role: Annotated[str, typer.Argument(help="The role to assume: NAME, role/NAME, or an ARN in any account.")],
     *,
-    issuer: Annotated[str, typer.Option(metavar="URL", help="URL of your OpenID Connect identity provider.")],
+    issuer: Annotated[
+        str, typer.Option(metavar="URL", help="URL of your OpenID Connect identity provider. https:// is optional.")
+    ],
     client_id: Annotated[str, typer.Option(metavar="ID", help="OAuth client ID registered with the provider.")],
     url: Annotated[
         str, typer.Option(metavar="URL", envvar="AWS_ENDPOINT_URL_STS", help="URL of Keystead's identity service.")
@@ -49,11 +51,14 @@ def login(  # noqa: PLR0913, options of a command
     from keystead.client.login.aws_profile import find_ca_bundle
     from keystead.client.login.command import LoginOptions
     from keystead.client.login.command import login as sign_in
+    from keystead.client.login.names import expand_issuer_name, expand_role_name
     from keystead.client.login.provider import OidcClient
 
     options = LoginOptions(
-        role=role,
-        client=OidcClient(issuer, client_id, scope, client_secret, ca_bundle or find_ca_bundle(role)),
+        role=expand_role_name(role),
+        client=OidcClient(
+            expand_issuer_name(issuer), client_id, scope, client_secret, ca_bundle or find_ca_bundle(role)
+        ),
         url=url,
         session_name=name,
         duration_seconds=duration,

@@ -23,7 +23,7 @@ def explain(  # noqa: PLR0913, options of a command
     policy: Annotated[Path, typer.Argument(help="File with the key policy (JSON).")],
     *,
     principal: Annotated[
-        str, typer.Option(help="ARN of the caller, or with --data its name. It must be registered there.")
+        str, typer.Option(help="ARN of the caller, or with --data its registered name or ROLE/SESSION.")
     ],
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
     key: Annotated[
@@ -32,7 +32,9 @@ def explain(  # noqa: PLR0913, options of a command
             help="ARN of the key, or with --data its name or ID.", show_default="a key in account 000000000000"
         ),
     ] = PLACEHOLDER_KEY_ARN,
-    role: Annotated[str | None, typer.Option(help="ARN of the role, if the caller is a role session.")] = None,
+    role: Annotated[
+        str | None, typer.Option(help="ARN of the role, if the caller is a role session. Not needed with --data.")
+    ] = None,
     data: Annotated[
         Path | None,
         typer.Option(

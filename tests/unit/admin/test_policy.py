@@ -134,6 +134,9 @@ def test_a_stored_principal_is_evaluated_with_its_attached_policies(
     for identity in (role, Identity(USER, "AIDAALICE", (policy,), policy.replace("Decrypt", "Encrypt"))):
         store.replace_identities(put_identity(store.identities, identity))
     assert _explain(files, "--data", str(files), who="role/team/app") == ExitStatus.DONE
+    for session in ("app/ada", "arn:aws:sts::111122223333:assumed-role/app/ada"):
+        assert _explain(files, "--data", str(files), "--role", "app", who=session) == ExitStatus.DONE
+    assert _explain(files, "--data", str(files), who="other/ada") == ExitStatus.NOT_FOUND
     assert _explain(files, "--data", str(files), who="root") == ExitStatus.DONE
     capsys.readouterr()
     assert _explain(files, "--data", str(files), who="user/alice") == ExitStatus.REFUSED

@@ -1,5 +1,6 @@
 """``keystead policy explain``: evaluates a hypothetical request, and shows why it is allowed or denied."""
 
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -16,7 +17,7 @@ from keystead.admin.iam.principals import (
 from keystead.admin.key_names import resolve_key_arn
 from keystead.core.identities import session as sessions
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
-from keystead.core.identities.principals import AccessKey, find_identity, index_account_policies
+from keystead.core.identities.principals import AccessKey, Identities, Identity, find_identity, index_account_policies
 from keystead.core.policy import compiled, condition_keys, document, explanation, request
 from keystead.core.policy.grants import ContextConstraint, Grant
 from keystead.core.policy.principals import Principal, build_principal, parse_grant_principal
@@ -27,6 +28,10 @@ from keystead.identifiers import parse_arn
 
 ALLOWED_VERDICT: Final = "allowed"
 ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
+_SESSION_PATTERN: Final = re.compile(
+    r"(arn:aws:sts::(?P<account>[0-9]+):assumed-role/|(?!user/|role/))(?P<role>[^/:]+)/(?P<name>[^/]+)"
+)
+"""The ARN of a role session, or ``ROLE/SESSION``."""
 
 
 class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,7 +120,7 @@ def _resolve_caller(options: ExplainOptions) -> Caller:
     if options.data is None:
         return _build_caller_from_arn(options)
     try:
-        return _load_registered_caller(options.data, options.principal)
+        return _load_registered_caller(options.data, options.principal, options.role)
     except NotFoundError as error:
         if options.must_be_registered:
             raise
@@ -133,15 +138,17 @@ def _build_caller_from_arn(options: ExplainOptions) -> Caller:
         ) from None
 
 
-def _load_registered_caller(data: Path, name: str) -> Caller:
+def _load_registered_caller(data: Path, name: str, role: str | None) -> Caller:
     """Return a principal from the identity store. A role is represented by a session that starts now."""
     identities, now = read_identities_with_managed_policies(data), HostClock().now()
-    identity = find_identity(identities, name)
+    identity, session_name = _find_identity_and_session_name(identities, name)
+    if role is not None and identity.name[1:] != ("role", role.rpartition("/")[2]):
+        print_message(f"warning: --role has no effect, because {name} is not a session of {role}")
     session = sessions.StsSession(
         key=AccessKey("", b""),
         arn=identity.arn,
         unique_id=identity.unique_id,
-        name="explained",
+        name=session_name,
         issued=now,
         expires=now,
     )
@@ -153,6 +160,17 @@ def _load_registered_caller(data: Path, name: str) -> Caller:
         tuple(compiled.compile_policy(document.parse_policy(text, kind)) for kind, text in policies),
         sessions.build_credential_conditions(identity, role_session),
     )
+
+
+def _find_identity_and_session_name(identities: Identities, name: str) -> tuple[Identity, str]:
+    """Return the principal with this name, or the role of the session with this name; raises NotFoundError."""
+    session = _SESSION_PATTERN.fullmatch(name)
+    if session is None:
+        return find_identity(identities, name), "explained"
+    for identity in identities:
+        if identity.name == (session["account"] or identities[0].account, "role", session["role"]):
+            return identity, session["name"]
+    raise NotFoundError(f"the role of the session {name} is not registered", "see keystead principal list")
 
 
 def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:

@@ -50,5 +50,6 @@ def assume_role(
     message = f"cannot assume the role: {fields['Code']}: {fields.get('Message', '')}"
     error_type = TokenRefused if fields["Code"] in _TOKEN_ERROR_CODES else ForbiddenError
     raise (RoleDenied if fields["Code"] == "AccessDenied" else error_type)(
-        message, "ask the service's operators to check the issuer, the role's trust policy and the audit trail"
+        message,
+        "ask the service's operators to check the issuer, the role's name and trust policy, and the audit trail",
     )

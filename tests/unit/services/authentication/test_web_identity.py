@@ -10,6 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
+from keystead.client.login.names import expand_role_name
 from keystead.core.identities.issuers import Issuer, parse_key_set, put_issuer, remove_issuer
 from keystead.core.protocols.authentication import AuthenticationRequest, IdentityRequest, IdentityResponse
 from keystead.errors import NotWrittenDown, PeerUnavailable
@@ -107,6 +108,17 @@ def test_a_program_assumes_a_role_with_its_token(world: World) -> None:
     assert found.session is not None
     assert found.session.origin == f"{GITHUB}|{SUBJECT}"
     assert found.session.expires - found.session.issued == 900_000
+
+
+@pytest.mark.parametrize("name", ["build", "ci/build"])
+def test_a_role_is_found_by_its_name_without_revealing_that_it_exists(world: World, name: str) -> None:
+    world.iam.create_role(RoleName="build", Path="/ci/", AssumeRolePolicyDocument=make_trust_policy())
+    role, missing = expand_role_name(f"role/{name}"), expand_role_name("missing")
+    assert world.assume_role(role=role)["AssumedRoleUser"]["Arn"] == f"arn:aws:sts::{ACCOUNT}:assumed-role/build/ci"
+    for token in (make_github_token(sub="repo:evil/app"), "not a token"):
+        refusal = world.expect_error(token, role)
+        assert refusal == world.expect_error(token, missing)
+        assert ACCOUNT not in str(refusal)
 
 
 def test_a_token_may_be_used_until_it_expires(world: World) -> None:

@@ -20,6 +20,7 @@ from keystead.core.policy.principals import build_federated_principal
 from keystead.core.protocols.aws_query import decoding
 from keystead.core.protocols.aws_query.sts_shapes import AssumeRoleWithWebIdentityRequest
 from keystead.errors import ServiceError
+from keystead.identifiers import OWN_ACCOUNT_ROLE_PREFIX, PARTITION
 
 _OPERATION_NAME: Final = "AssumeRoleWithWebIdentity"
 _WEB_IDENTITY_ACTION: Final = f"sts:{_OPERATION_NAME}"
@@ -30,7 +31,7 @@ def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRo
     if request.provider_id is not None or request.minimum_session_token_size:
         raise decoding.build_validation_error("ProviderId and MinimumSessionTokenSize are not supported.")
     web_identity = verify_token(request.web_identity_token, context.store.issuers, context.now)
-    role = find_assumable_role(context, request.role_arn)
+    role = find_assumable_role(context, _complete_role_arn(context, request.role_arn))
     if role is None:
         raise _build_access_denied_error(web_identity, {"reason": "The role does not exist, or has no trust policy."})
     issuer_name, subject = web_identity.issuer.name, web_identity.subject
@@ -48,6 +49,19 @@ def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRo
     return replace(
         result, content=content, events=tuple([replace(event, name=_OPERATION_NAME) for event in result.events])
     )
+
+
+def _complete_role_arn(context: IamRequestContext, arn: str) -> str:
+    """Return the full ARN for one without an account, which names a role of the installation's own account.
+
+    The name is resolved here and not by the client, so that nobody learns an account or a role before being admitted.
+    """
+    if not arn.startswith(OWN_ACCOUNT_ROLE_PREFIX):
+        return arn
+    name = arn.removeprefix(OWN_ACCOUNT_ROLE_PREFIX)
+    account = context.store.identities[0].account
+    role = context.index.identities_by_name.get((account, "role", name))
+    return f"arn:{PARTITION}:iam::{account}:role/{name}" if role is None else role.arn
 
 
 def _authorize_web_identity(
