@@ -36,15 +36,14 @@ from keystead.cli import (
     signatures,
     upgrade,
 )
+from keystead.cli.connection_options import add_connection_options
 from keystead.cli.ignored_options import warn_about_ignored_options
 from keystead.cli.options import (
-    ClientDataOption,
     DataOption,
     JsonOption,
-    ProfileOption,
-    RegionOption,
     is_data_directory_named,
 )
+from keystead.client.connection import ConnectionOptions
 from keystead.errors import OperatorError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
@@ -75,18 +74,24 @@ def show_help(
     command: Annotated[
         list[str] | None,
         typer.Argument(
-            help="The command, such as: key create. Or a page, such as: tls.md.", show_default="all commands"
+            help="The command, such as: key create. Or a page, such as: tls. Add .md if a command has the same name.",
+            show_default="all commands",
         ),
     ] = None,
 ) -> None:
     """Show the help of a command, or a page of the manual."""
     words = command or []
-    if len(words) == 1 and words[0].endswith(".md"):
+    if len(words) == 1 and _is_page_name(words[0]):
         stream_lines(manual.read_page(words[0]).splitlines())
         return
     if any(word.startswith("-") for word in words):
         raise UsageError("help takes only the name of a command", "for example: keystead help key create")
     raise typer.Exit(run_cli([*words, "--help"]))
+
+
+def _is_page_name(word: str) -> bool:
+    """Return whether a word names a page of the manual. Without ``.md``, a command of that name comes first."""
+    return word.endswith(".md") or (bool(manual.find_pages(word)) and word not in build_cli(word).commands)
 
 
 @app.command("version")
@@ -127,11 +132,10 @@ app.command("signer")(login.create_local_access_key)
 
 
 @app.command("console")
+@add_connection_options
 def serve_console_page(
     *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     port: Annotated[
         int,
         typer.Option(min=0, max=65_535, help="Local port to listen on. Default: any free port.", show_default=False),
@@ -139,10 +143,9 @@ def serve_console_page(
     as_json: JsonOption = False,
 ) -> None:
     """Serve a local web console for keys, audit events and the domain, using your own AWS credentials."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.web_console.command import serve_console
 
-    raise typer.Exit(serve_console(ConnectionOptions(profile, region, data), port, as_json=as_json))
+    raise typer.Exit(serve_console(connection, port, as_json=as_json))
 
 
 @app.command("client-model")

@@ -4,7 +4,9 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import ClientDataOption, JsonOption, ProfileOption, RegionOption, parse_unique_pairs
+from keystead.cli.connection_options import add_connection_options
+from keystead.cli.options import JsonOption, parse_unique_pairs
+from keystead.client.connection import ConnectionOptions
 
 SourceArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file to read, or - for standard input.")]
 OutputOption = Annotated[
@@ -13,7 +15,8 @@ OutputOption = Annotated[
 ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite the output file if it exists.")]
 
 
-def encrypt(  # noqa: PLR0913, options of a command
+@add_connection_options
+def encrypt(
     source: SourceArgument = "-",
     *,
     key: Annotated[
@@ -28,21 +31,19 @@ def encrypt(  # noqa: PLR0913, options of a command
         typer.Option(metavar="NAME=VALUE", help="Encryption context: authenticated but not secret. Can be repeated."),
     ] = None,
     force: ForceOption = False,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Encrypt a file or pipe of any size, in the format of the AWS Encryption SDK."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.files import FileOptions, encrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(source=source, output=output, keys=key, context=pairs, force=force, as_json=as_json)
-    raise typer.Exit(encrypt_file(ConnectionOptions(profile, region, data), options))
+    raise typer.Exit(encrypt_file(connection, options))
 
 
-def decrypt(  # noqa: PLR0913, options of a command
+@add_connection_options
+def decrypt(
     source: SourceArgument = "-",
     *,
     key: Annotated[
@@ -61,15 +62,12 @@ def decrypt(  # noqa: PLR0913, options of a command
         typer.Option(metavar="NAME=VALUE", help="Fail unless the encryption context has this pair. Can be repeated."),
     ] = None,
     force: ForceOption = False,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Decrypt a file or stream that was encrypted by 'keystead encrypt' or by an AWS Encryption SDK."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.files import FileOptions, decrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(source=source, output=output, keys=key or (), context=pairs, force=force, as_json=as_json)
-    raise typer.Exit(decrypt_file(ConnectionOptions(profile, region, data), options))
+    raise typer.Exit(decrypt_file(connection, options))

@@ -6,7 +6,9 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import ClientDataOption, JsonOption, ProfileOption, RegionOption, parse_unique_pairs
+from keystead.cli.connection_options import add_connection_options
+from keystead.cli.options import JsonOption, parse_unique_pairs
+from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
 
 
@@ -24,7 +26,8 @@ app = typer.Typer(name="key", help="Create, list, rotate, disable, suspend and s
 
 
 @app.command()
-def create(  # noqa: PLR0913, options of a command
+@add_connection_options
+def create(
     name: Annotated[str, typer.Argument(help="Name of the key, which becomes the alias alias/NAME.")],
     *,
     description: Annotated[str | None, typer.Option(metavar="TEXT", help="What the key is for.")] = None,
@@ -45,13 +48,10 @@ def create(  # noqa: PLR0913, options of a command
         Path | None,
         typer.Option(metavar="FILE", help="File with the key policy (JSON).", show_default="kms:* for the account"),
     ] = None,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Create a key and print its ARN. Fails if the name is in use."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import CreateKeyOptions, create_key, read_policy_file
 
     key = CreateKeyOptions(
@@ -62,148 +62,106 @@ def create(  # noqa: PLR0913, options of a command
         tags=parse_unique_pairs(tag, "--tag"),
         policy=None if policy is None else read_policy_file(policy),
     )
-    raise typer.Exit(create_key(ConnectionOptions(profile, region, data), key, as_json=as_json))
+    raise typer.Exit(create_key(connection, key, as_json=as_json))
 
 
 @app.command("list")
+@add_connection_options
 def list_(
     words: Annotated[
         list[str] | None, typer.Argument(help="Only keys with all these words in their names, IDs or tags.")
     ] = None,
     *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """List the keys of your account. Requires the permission keystead:SearchKeys."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_reports import list_keys
 
-    raise typer.Exit(list_keys(ConnectionOptions(profile, region, data), words or [], as_json=as_json))
+    raise typer.Exit(list_keys(connection, words or [], as_json=as_json))
 
 
 @app.command()
-def show(
-    key: KeyArgument,
-    *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@add_connection_options
+def show(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Show a key's state, names, tags and rotations."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_reports import show_key
 
-    raise typer.Exit(show_key(ConnectionOptions(profile, region, data), key, as_json=as_json))
+    raise typer.Exit(show_key(connection, key, as_json=as_json))
 
 
 @app.command("who")
+@add_connection_options
 def show_who_used_key(
     key: KeyArgument,
     *,
     since: Annotated[
         str, typer.Option(metavar="DURATION", help="How far to look back, such as 12h; at most 99d.")
     ] = "30d",
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Show who has used a key. Exits with 6 if callers may be missing. Requires keystead:LookupEvents."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_callers import show_callers
 
-    raise typer.Exit(show_callers(ConnectionOptions(profile, region, data), key, since, as_json=as_json))
+    raise typer.Exit(show_callers(connection, key, since, as_json=as_json))
 
 
 @app.command()
-def rotate(
-    key: KeyArgument,
-    *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@add_connection_options
+def rotate(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Give a key new key material. Data that was encrypted earlier can still be decrypted."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import run_key_operation
 
-    options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(run_key_operation(options, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
+    raise typer.Exit(run_key_operation(connection, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
 
 
 @app.command()
-def disable(
-    key: KeyArgument,
-    *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@add_connection_options
+def disable(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Block every use of a key until it is enabled again."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import run_key_operation
 
-    options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(run_key_operation(options, key, "DisableKey", "disabled", as_json=as_json))
+    raise typer.Exit(run_key_operation(connection, key, "DisableKey", "disabled", as_json=as_json))
 
 
 @app.command()
-def enable(
-    key: KeyArgument,
-    *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@add_connection_options
+def enable(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Allow a disabled key to be used again."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import run_key_operation
 
-    options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(run_key_operation(options, key, "EnableKey", "enabled", as_json=as_json))
+    raise typer.Exit(run_key_operation(connection, key, "EnableKey", "enabled", as_json=as_json))
 
 
 @app.command("allow")
+@add_connection_options
 def allow_action_in_key_policy(
     key: KeyArgument,
     action: Annotated[ActionNeedingExplicitAllow, typer.Argument(help="What to allow. suspend includes reinstate.")],
     *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Allow yourself to shred or suspend a key, by changing its policy. kms:* does not include these actions."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import allow_action
 
-    raise typer.Exit(allow_action(ConnectionOptions(profile, region, data), key, action, as_json=as_json))
+    raise typer.Exit(allow_action(connection, key, action, as_json=as_json))
 
 
 @app.command()
+@add_connection_options
 def shred(
-    key: KeyArgument,
-    *,
-    yes: YesOption = False,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
+    key: KeyArgument, *, yes: YesOption = False, connection: ConnectionOptions, as_json: JsonOption = False
 ) -> None:
     """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks for confirmation."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import shred_key
 
-    raise typer.Exit(shred_key(ConnectionOptions(profile, region, data), key, confirmed=yes, as_json=as_json))
+    raise typer.Exit(shred_key(connection, key, confirmed=yes, as_json=as_json))
 
 
 @app.command()
+@add_connection_options
 def suspend(
     key: KeyArgument,
     *,
@@ -215,24 +173,22 @@ def suspend(
         typer.Option(metavar="FILE", help="Instead, lock the key to this RSA public key (3,072 or 4,096 bits)."),
     ] = None,
     yes: YesOption = False,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Make a key unusable, even for operators, until you reinstate it with a file only you have.
 
     Asks you to confirm.
     """
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import suspend_key_by_exporting_it, suspend_with_public_key
 
     file = _choose_one_file(sealed_key, public_key, "--public-key")
     run = suspend_key_by_exporting_it if public_key is None else suspend_with_public_key
-    raise typer.Exit(run(ConnectionOptions(profile, region, data), key, file, confirmed=yes, as_json=as_json))
+    raise typer.Exit(run(connection, key, file, confirmed=yes, as_json=as_json))
 
 
 @app.command()
+@add_connection_options
 def reinstate(
     key: KeyArgument,
     *,
@@ -242,17 +198,14 @@ def reinstate(
     private_key: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Instead, the RSA private key. It stays on this computer.")
     ] = None,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Make a suspended key usable again."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.key_changes import reinstate_key
 
-    file, options = _choose_one_file(sealed_key, private_key, "--private-key"), ConnectionOptions(profile, region, data)
-    raise typer.Exit(reinstate_key(options, key, file, is_private_key=sealed_key is None, as_json=as_json))
+    file = _choose_one_file(sealed_key, private_key, "--private-key")
+    raise typer.Exit(reinstate_key(connection, key, file, is_private_key=sealed_key is None, as_json=as_json))
 
 
 def _choose_one_file(sealed_key: Path | None, rsa_key: Path | None, rsa_option: str) -> Path:
@@ -265,16 +218,9 @@ def _choose_one_file(sealed_key: Path | None, rsa_key: Path | None, rsa_option: 
 
 
 @app.command()
-def public(
-    key: KeyArgument,
-    *,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
-    as_json: JsonOption = False,
-) -> None:
+@add_connection_options
+def public(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
     """Print the public key of an asymmetric key, in PEM."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.signatures import print_public_key
 
-    raise typer.Exit(print_public_key(ConnectionOptions(profile, region, data), key, as_json=as_json))
+    raise typer.Exit(print_public_key(connection, key, as_json=as_json))

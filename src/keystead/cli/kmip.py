@@ -5,7 +5,9 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.cli.options import ClientDataOption, DataOption, JsonOption, ProfileOption, RegionOption
+from keystead.cli.connection_options import add_connection_options
+from keystead.cli.options import DataOption, JsonOption
+from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
@@ -184,20 +186,18 @@ def import_objects(  # noqa: PLR0913, options of a command
 
 
 @app.command("create-key")
+@add_connection_options
 def create_key(
     client: Annotated[str, typer.Argument(help="Name of the client, in the account of your AWS credentials.")],
     name: Annotated[str, typer.Argument(help="The name by which the client locates the key.")],
     *,
     bits: Annotated[int, typer.Option(metavar="NUMBER", help="Length of the key: 128, 192 or 256.")] = 256,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Create a named AES key for a client that does not create its own, such as Ceph, and print its ID."""
     from keystead.admin.kmip.create_key import create_named_key
-    from keystead.client.connection import ConnectionOptions
 
     if bits not in _AES_KEY_BITS:
         raise UsageError(f"{bits} bits is not a valid AES key size", "set --bits to 128, 192 or 256")
-    raise typer.Exit(create_named_key(ConnectionOptions(profile, region, data), client, name, bits, as_json=as_json))
+    raise typer.Exit(create_named_key(connection, client, name, bits, as_json=as_json))

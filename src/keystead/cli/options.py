@@ -53,17 +53,6 @@ NewDataOption = Annotated[Path, typer.Option("--data", envvar="KEYSTEAD_DATA", h
 UpDataOption = Annotated[
     Path, typer.Option("--data", envvar="KEYSTEAD_DATA", callback=_require_named_or_own, help="The data directory.")
 ]
-ClientDataOption = Annotated[
-    Path | None,
-    typer.Option(
-        "--data",
-        help="Without AWS credentials, act as the root user of this directory of keystead up.",
-        show_default="$KEYSTEAD_DATA, or keystead-data",
-    ),
-]
-ProfileOption = Annotated[
-    str | None, typer.Option(metavar="NAME", help="AWS profile to use. Default: the same as the AWS CLI.")
-]
 RegionOption = Annotated[
     str | None, typer.Option(metavar="NAME", help="Region of the keys. Default: that of the profile or directory.")
 ]

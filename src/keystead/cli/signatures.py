@@ -4,8 +4,10 @@ from typing import Annotated
 
 import typer
 
+from keystead.cli.connection_options import add_connection_options
 from keystead.cli.files import ForceOption
-from keystead.cli.options import ClientDataOption, JsonOption, ProfileOption, RegionOption
+from keystead.cli.options import JsonOption
+from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
 
 SignedFileArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file, or - for standard input.")]
@@ -19,7 +21,8 @@ AlgorithmOption = Annotated[
 ]
 
 
-def sign(  # noqa: PLR0913, options of a command
+@add_connection_options
+def sign(
     source: SignedFileArgument,
     *,
     key: Annotated[str, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")],
@@ -28,20 +31,18 @@ def sign(  # noqa: PLR0913, options of a command
     ] = None,
     algorithm: AlgorithmOption = None,
     force: ForceOption = False,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Sign a file or pipe. With an RSA or ECDSA key, it can have any size."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.signatures import SignatureOptions, sign_file
 
     options = SignatureOptions(source=source, signature=output, algorithm=algorithm, as_json=as_json)
-    raise typer.Exit(sign_file(ConnectionOptions(profile, region, data), key, options, force=force))
+    raise typer.Exit(sign_file(connection, key, options, force=force))
 
 
-def verify(  # noqa: PLR0913, options of a command
+@add_connection_options
+def verify(
     source: SignedFileArgument,
     *,
     key: Annotated[str | None, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")] = None,
@@ -52,17 +53,13 @@ def verify(  # noqa: PLR0913, options of a command
         str | None, typer.Option(metavar="FILE", help="The signature.", show_default="FILE.sig")
     ] = None,
     algorithm: AlgorithmOption = None,
-    profile: ProfileOption = None,
-    region: RegionOption = None,
-    data: ClientDataOption = None,
+    connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Verify the signature of a file or pipe. Exits with status 3 if it is not valid."""
-    from keystead.client.connection import ConnectionOptions
     from keystead.client.signatures import SignatureOptions, verify_offline, verify_with_service
 
     options = SignatureOptions(source=source, signature=signature, algorithm=algorithm, as_json=as_json)
-    connection = ConnectionOptions(profile, region, data)
     if key is not None and public_key is None:
         raise typer.Exit(verify_with_service(connection, key, options))
     if public_key is not None and key is None and connection == ConnectionOptions():

@@ -21,17 +21,27 @@ def list_reading_hints(*messages: str) -> list[str]:
     return [f"to read it: keystead help {page}" for page in pages]
 
 
-def read_page(name: str) -> str:
-    """Return the page whose path ends with ``name``, as in a message or in a link; raises NotFoundError."""
-    root = _PACKAGE_DIRECTORY if _is_manual_packaged() else _PACKAGE_DIRECTORY.parents[1]
-    wanted = "/" + name.lstrip("./")
+def find_pages(name: str) -> list[str]:
+    """Return the pages whose paths end with ``name``, as in a message or in a link. ``.md`` is optional."""
+    root = _locate_manual()
+    wanted = f"/{name.lstrip('./').removesuffix('.md')}.md"
     pages = sorted(path.relative_to(root).as_posix() for path in (root / "docs").rglob("*.md"))
-    matches = [page for page in pages if f"/{page}".endswith(wanted)]
+    return [page for page in pages if f"/{page}".endswith(wanted)]
+
+
+def read_page(name: str) -> str:
+    """Return the text of the only page that has this name; raises NotFoundError."""
+    matches = find_pages(name)
     if not matches:
         raise NotFoundError(f"the manual has no page {name}", "list the guides: keystead help docs/how-to/README.md")
     if len(matches) > 1:
         raise NotFoundError(f"several pages are named {name}", f"choose one of {', '.join(matches)}")
-    return (root / matches[0]).read_text(encoding="utf-8")
+    return (_locate_manual() / matches[0]).read_text(encoding="utf-8")
+
+
+def _locate_manual() -> Path:
+    """Return the directory that contains ``docs``."""
+    return _PACKAGE_DIRECTORY if _is_manual_packaged() else _PACKAGE_DIRECTORY.parents[1]
 
 
 def _is_manual_packaged() -> bool:

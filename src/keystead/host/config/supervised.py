@@ -205,7 +205,7 @@ def _configure_service(
                 plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS_USED_BY_UP_COMMAND
             )
         case _:
-            raise NotImplementedError(f"keystead up cannot configure the service {service.name}")
+            raise ValueError(f"the row of {service.name} in SERVICES has no configure function")
     return configuration
 
 
