@@ -27,8 +27,8 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Service, st
 
 @pytest.fixture
 def run(host, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd):
-    """Return a function that runs a command, and returns all that it prints. Only root's commands are given the CA."""
-    service, certificate = host
+    """Return a function that runs a command, and returns all that it prints."""
+    service, _ = host
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -39,10 +39,8 @@ def run(host, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd):
     def run(line: str, status: ExitStatus | None = ExitStatus.DONE) -> str:
         words = line.split()
         with monkeypatch.context() as patch:
-            if words[0] == "access" and words[1] != "import":
-                words += ["--ca-bundle", certificate]
-            elif words[0] == "key" and "--profile" not in words:
-                for name, value in {**service.environment, "AWS_CA_BUNDLE": certificate}.items():
+            if words[0] == "key" and "--profile" not in words:
+                for name, value in service.environment.items():
                     patch.setenv(name, value)
             actual = run_cli(words)
         printed = capfd.readouterr()
@@ -66,7 +64,7 @@ def user() -> str:
 
 def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str, user: str) -> None:
     run(f"key create other-{key}")
-    run(f"access grant {user} --key {key} --allow encrypt")
+    run(f"access grant {user} --key {key} --job encrypt")
     assert Path(f"{user}.profile").stat().st_mode & 0o777 == 0o600
     Path(f"{user}.profile.ca.pem").unlink()  # only one file travels
     run(f"access import {user}.profile")
@@ -74,7 +72,7 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     run(f"encrypt --profile {user} --key other-{key} plain -o other", ExitStatus.REFUSED)
     decrypt = f"decrypt --profile {user} message"
     assert "plans" not in run(decrypt, None)
-    assert "stays valid" in run(f"access grant {user} --key {key} --allow decrypt")
+    assert "stays valid" in run(f"access grant {user} --key {key} --job decrypt")
     wait_until(lambda: "plans" in run(decrypt, None))
     # Other tests grant access that covers every key.
     (listed,) = [entry for entry in json.loads(run(f"access list --key {key} --json")) if user in str(entry)]
@@ -88,10 +86,32 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     run(f"access revoke {user}", ExitStatus.NOT_FOUND)
 
 
+def test_a_new_grant_replaces_only_the_revoked_profile_of_its_user(run, key: str, user: str) -> None:
+    grant, file = f"access grant {user} --key {key}", Path(f"{user}.profile")
+    run(grant)
+    run(f"{grant} -o {file}", ExitStatus.REFUSED)
+    run(f"access revoke {user}")
+    revoked = file.read_text()
+    for foreign in (revoked.replace("localhost", "keys.example"), revoked.replace(user, "other"), "notes"):
+        file.write_text(foreign)
+        run(grant, ExitStatus.REFUSED)
+    file.write_text(revoked)
+    run(grant)
+    run(f"access import {file}")
+
+
+def test_a_self_signed_certificate_needs_no_option(host, run, key: str) -> None:
+    service, certificate = host
+    assert json.loads(run("env --json"))["AWS_CA_BUNDLE"] == certificate
+    run(f"encrypt --key {key} plain -o message")  # as the root user of the data directory
+    assert "keystead help production" in run(f"status --data {service.data}")
+    assert "# From nothing to production" in run("help production")
+
+
 def test_a_grant_that_fails_changes_nothing(run, key: str, user: str) -> None:
     run(f"access grant {user} --key missing", ExitStatus.NOT_FOUND)
-    run(f"access grant {user} --key {key} --allow sign", ExitStatus.USAGE)
-    run(f"access grant {user} --key {key} --allow admin", ExitStatus.USAGE)
+    run(f"access grant {user} --key {key} --job sign", ExitStatus.USAGE)
+    run(f"access grant {user} --key {key} --job admin", ExitStatus.USAGE)
     run(f"access grant {user}", ExitStatus.USAGE)
     run(f"access grant root --key {key}", ExitStatus.USAGE)
     run(f"access grant {user} --key {key} -o plain", ExitStatus.REFUSED)
@@ -111,7 +131,7 @@ def test_other_policies_are_kept_and_reported(run, key: str, user: str) -> None:
 
 
 def test_import_keeps_other_profiles_and_takes_no_command_from_the_file(run, user: str) -> None:
-    run(f"access grant {user} --allow view -o file")
+    run(f"access grant {user} --job view -o file")
     Path("file").write_text(Path("file").read_text().replace("region =", "credential_process = false\nregion ="))
     config, own = Path(".aws/config"), "# mine\n[profile work]\nregion = eu-west-1\n"
     config.parent.mkdir()
@@ -128,7 +148,7 @@ def test_import_keeps_other_profiles_and_takes_no_command_from_the_file(run, use
 
 def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str, user: str) -> None:
     assert "nobody has used" in run(f"key who {key}")
-    run(f"access grant {user} --key {key} --allow encrypt")
+    run(f"access grant {user} --key {key} --job encrypt")
     run(f"access import {user}.profile")
     run(f"encrypt --profile {user} --key {key} plain -o message")
     run(f"decrypt --profile {user} message", None)

@@ -103,7 +103,7 @@ def test_a_key_is_suspended_and_reinstated(laptop: Laptop, service: Service, nam
 def test_an_imported_profile_opens_the_console(laptop: Laptop, service: Service, name: str, tmp_path: Path) -> None:
     certificate, _ = create_localhost_certificate(tmp_path)
     options = ["--data", str(service.data), "--ca-bundle", str(certificate), "-o", str(laptop.home / "profile")]
-    assert run_cli(["access", "grant", name, "--allow", "view", *options]) == ExitStatus.DONE
+    assert run_cli(["access", "grant", name, "--job", "view", *options]) == ExitStatus.DONE
 
     def is_imported() -> bool:
         with laptop.start("access import profile") as process:

@@ -32,7 +32,7 @@ CaBundleOption = Annotated[
     typer.Option(
         metavar="FILE",
         help="PEM file with the private certificate authority of this host's certificate.",
-        show_default="the certificate that Keystead created, if any",
+        show_default="the host's certificate, if it is self-signed",
     ),
 ]
 
@@ -44,9 +44,10 @@ def grant(
     name: NameArgument,
     *,
     key: KeysOption = None,
-    allow: Annotated[
+    job: Annotated[
         list[Job] | None,
         typer.Option(
+            "--job",
             metavar="JOB",
             help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; or, for all keys, view or admin. "
             "Can be repeated.",
@@ -59,7 +60,7 @@ def grant(
             "--output",
             "-o",
             metavar="FILE",
-            help="Create an access key, and write its AWS profile to this new file.",
+            help="Create an access key, and write its AWS profile to this file. Only a revoked profile is replaced.",
             show_default="NAME.profile, if the user has no access key",
         ),
     ] = None,
@@ -71,9 +72,7 @@ def grant(
     """Let a user or role use keys. Creates it if needed, and writes its AWS profile. Run this on the host."""
     from keystead.admin.iam.access import AccessOptions, grant_access
 
-    options = AccessOptions(
-        data=data, keys=tuple(key or ()), jobs=tuple(allow or ()), region=region, ca_bundle=ca_bundle
-    )
+    options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)
     raise typer.Exit(grant_access(name, options, output, as_json=as_json))
 
 

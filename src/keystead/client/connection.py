@@ -89,6 +89,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     from keystead.client.profile import SETUP_ADVICE, AwsProfile  # noqa: PLC0415
 
     profile = AwsProfile(options.profile)
+    ca_bundle = profile.ca_bundle
     if profile.credentials is not None:
         url, region = _require_configured_endpoint(profile, options, SETUP_ADVICE)
         credentials, version = profile.credentials, profile.choose_signature_version()
@@ -105,9 +106,8 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
         local, root = read_root_credentials(choose_data_directory(options), profile.endpoint, is_named=is_named)
         url, region = local.url, options.region or profile.environment_region or local.region
         credentials, version = Credentials(root.access_key_id, root.secret_access_key), "v4"
-    return KmsClient(
-        url, region, credentials, signature_version=version, ca_bundle=profile.ca_bundle, user_agent=user_agent
-    )
+        ca_bundle = ca_bundle or local.ca_bundle
+    return KmsClient(url, region, credentials, signature_version=version, ca_bundle=ca_bundle, user_agent=user_agent)
 
 
 def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptions, advice: str) -> tuple[str, str]:

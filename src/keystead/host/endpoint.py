@@ -47,7 +47,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     identity: str = ""
     """URL of the identity service; empty if there is none."""
     ca_bundle: str = ""
-    """The self-signed certificate that clients of ``url`` must trust; empty if Keystead has not created one."""
+    """The self-signed certificate that clients of ``url`` must trust; empty for any other certificate."""
 
 
 class RootCredentials(msgspec.Struct, frozen=True):
@@ -131,10 +131,24 @@ def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
         identity = _derive_url(toml_io.load(file, schema.IdentityConfiguration), recorded.identity, root)
     if front_end.tls_cert == str(production.CERTIFICATE_FILE):
         ca_bundle = str(directory / production.CERTIFICATE_FILE.name)
+    elif front_end.tls_cert is not None:
+        ca_bundle = choose_ca_bundle(root / front_end.tls_cert.lstrip("/"))
     url = _derive_url(front_end, recorded.url, root)
     return msgspec.structs.replace(
         recorded, url=url, host=front_end.host, storage=storage, identity=identity, ca_bundle=ca_bundle
     )
+
+
+def choose_ca_bundle(certificate: Path | None) -> str:
+    """Return the path of a server's certificate if it is self-signed and readable, else an empty string."""
+    if certificate is None:
+        return ""
+    from keystead.primitives.certificates import is_self_signed  # noqa: PLC0415 - slow to import
+
+    try:
+        return str(certificate) if is_self_signed(certificate.read_bytes()) else ""
+    except OSError:
+        return ""
 
 
 def _derive_url(

@@ -101,6 +101,16 @@ def read_subject_names(pem: bytes) -> tuple[str, ...]:
     return (*subject.get_values_for_type(DNSName), *map(str, subject.get_values_for_type(IPAddress)))
 
 
+def is_self_signed(pem: bytes) -> bool:
+    """Whether the first PEM certificate names itself as its issuer; False if there is none. Verifies nothing."""
+    try:
+        certificate = load_pem_x509_certificate(pem)
+        issuer, subject = certificate.issuer, certificate.subject
+    except ValueError:
+        return False
+    return issuer == subject
+
+
 def generate_tls_key(*, uses_rsa: bool) -> rsa.RSAPrivateKey | EllipticCurvePrivateKey:
     """Return a new private key for a certificate: RSA with 3,072 bits, or else P-256."""
     if uses_rsa:

@@ -44,3 +44,14 @@ def test_an_error_of_an_installed_program_says_how_to_read_its_page(
     monkeypatch.setattr("keystead.cli.app.build_cli", Mock(side_effect=UsageError("no", "see docs/how-to/upgrade.md")))
     assert run_cli(["up"]) == ExitStatus.USAGE
     assert capsys.readouterr().err.endswith("to read it: keystead help docs/how-to/upgrade.md\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("production", "# From nothing to"), ("how-to/upgrade", "# Upgrade and downgrade"), ("upgrade", "Usage:")],
+)
+def test_a_page_needs_no_suffix_unless_a_command_has_its_name(
+    name: str, expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_cli(["help", name]) == ExitStatus.DONE
+    assert expected in capsys.readouterr().out

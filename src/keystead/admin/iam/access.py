@@ -12,7 +12,7 @@ from keystead import errors
 from keystead.admin.iam.key_lookup import KeyLookup
 from keystead.admin.iam.principals import lock_identity_store, read_identity_store
 from keystead.client.output_file import create_output_file
-from keystead.client.profile_file import Profile, format_profile_file
+from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.streams import read_file
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, JOBS_BY_KEY_USAGE
@@ -55,10 +55,11 @@ def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_j
     existing = _find_or_default(identities, Identity(arn, ""))
     if output is None and existing.kind == "user" and not any(key.active for key in existing.keys):
         output = Path(f"{existing.name[2]}.profile")
+    overwrite = output is not None and _is_revoked_profile(output, existing, identities, lookup.endpoint.url)
     with ExitStack() as files:
         # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
         advice = "choose another file with --output"
-        file = output and files.enter_context(create_output_file(output, overwrite=False, advice=advice))
+        file = output and files.enter_context(create_output_file(output, overwrite=overwrite, advice=advice))
         if output and certificates:
             ca_file = create_output_file(_locate_ca_bundle(output), overwrite=True, advice=advice)
             files.enter_context(ca_file).write(certificates)
@@ -76,6 +77,17 @@ def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_j
     elif not existing.trust:
         print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
     return ExitStatus.DONE
+
+
+def _is_revoked_profile(path: Path, user: Identity, identities: Identities, url: str) -> bool:
+    """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
+    try:
+        profile = parse_profile_file(read_file(path).decode()) if path.is_file() else None
+    except (errors.OperatorError, errors.FormatError, UnicodeDecodeError):
+        return False
+    if profile is None or (profile.name, profile.endpoint) != (user.name[2], url):
+        return False
+    return all(key.id != profile.access_key_id for identity in identities for key in identity.keys)
 
 
 def _store_access(data: Path, arn: str, granted: access_jobs.Access, *, adds_access_key: bool) -> AccessKey | None:
@@ -195,7 +207,7 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
         raise errors.UsageError("no key was specified", "add --key NAME; only view and admin need none")
     if options.keys and account_jobs and not key_jobs:
         raise errors.UsageError(
-            f"the job {account_jobs[0]} applies to all keys", "omit --key, or add a job for it, such as --allow decrypt"
+            f"the job {account_jobs[0]} applies to all keys", "omit --key, or add a job for it, such as --job decrypt"
         )
     granted = dict(_choose_jobs_for_key(key, key_jobs, lookup) for key in options.keys)
     for job in key_jobs:
@@ -216,7 +228,7 @@ def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[
     if not suitable:
         raise errors.UsageError(
             f"the key {key} has the usage {usage}, which suits none of the jobs",
-            "choose another job with --allow, or write a policy as in docs/how-to/users-and-roles.md",
+            "choose another job with --job, or write a policy as in docs/how-to/users-and-roles.md",
         )
     return arn, suitable
 

@@ -51,7 +51,7 @@ class KeyLookup:
             raise errors.UnreachableError(
                 f"cannot look up the key {key}: {error.problem}",
                 "start Keystead, name a private certificate authority with --ca-bundle, "
-                "or specify the key's ARN together with --allow",
+                "or specify the key's ARN together with --job",
             ) from None
         except errors.ServiceError as error:
             if error.code == "NotFoundException":

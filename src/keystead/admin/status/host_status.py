@@ -571,7 +571,7 @@ def _print_status(report: StatusReport, data: Path) -> None:
             f"           and {region}: "
             f"{format_command('status', data=data / data_directory.REGIONS_DIRECTORY / region)}"
         )
-    console.print(f"isolation: {report.isolation}")
+    _print_isolation(report.isolation)
     if report.hosts:
         disconnected_hosts = ", ".join(entry.name for entry in report.hosts if not entry.connected)
         console.print(
@@ -602,6 +602,13 @@ def _print_status(report: StatusReport, data: Path) -> None:
         table.add_row(module.name, module.id[:16], module.state, version, module.trouble)
     console.print(table)
     _print_advice(report)
+
+
+def _print_isolation(isolation: str) -> None:
+    console = create_console()
+    console.print(f"isolation: {isolation}")
+    if isolation != SEPARATE_USERS_ISOLATION:
+        console.print("           to move to production: keystead help production")
 
 
 def _print_keys_and_backups(report: StatusReport) -> None:

@@ -312,7 +312,12 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
         try_print_message(f"still starting: {', '.join(late)}", f"read the logs in {Path(plan.data) / LOG_DIRECTORY}")
     for location in plan.region_directories:
         endpoints = endpoint.Endpoint(
-            plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_service_url
+            plan.endpoint,
+            location.region,
+            plan.host,
+            storage=plan.storage_endpoint,
+            identity=plan.identity_service_url,
+            ca_bundle=endpoint.choose_ca_bundle(plan.tls_cert),
         )
         endpoint.write_endpoint_file(location.directory, endpoints)
     return regions
@@ -377,6 +382,8 @@ def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials
     further += f"\n  identity     {plan.identity_service_url}" if plan.identity_service_url else ""
     for name, server in select_tls_servers(plan).items():
         further += f"\n  {name:13}{plan.known_as}, port {server.port}"
+    if ca_bundle := endpoint.choose_ca_bundle(plan.tls_cert):
+        further += f"\n  certificate  self-signed, so clients need AWS_CA_BUNDLE={shlex.quote(ca_bundle)}"
     program = find_keystead_executable()
     return f"""\
 keystead is ready ({seconds:.1f} s)

@@ -11,6 +11,7 @@ from keystead.bootstrap.supervisor.main import format_ready_banner
 from keystead.host.endpoint import RootCredentials
 from keystead.host.plan import StartupPlan, StorageStartupSettings
 from keystead.host.seaweedfs_executable import SeaweedFsBuild
+from tests.certificates import create_localhost_certificate
 
 PLAN = StartupPlan(
     data="/data",
@@ -43,6 +44,12 @@ def test_the_banner_shows_client_settings_and_service_isolation() -> None:
 def test_the_banner_explains_how_to_get_an_access_key_if_none_is_stored() -> None:
     """As after the restore of a host in production."""
     assert "keystead principal key root --data /data" in format_ready_banner(PLAN, None, 1.25)
+
+
+def test_the_banner_says_how_to_trust_a_self_signed_certificate(tmp_path) -> None:
+    certificate, key = create_localhost_certificate(tmp_path)
+    plan = msgspec.structs.replace(PLAN, tls_cert=certificate, tls_key=key)
+    assert f"AWS_CA_BUNDLE={certificate}\n" in format_ready_banner(plan, None, 1.25)
 
 
 def test_the_banner_names_the_storage_service_if_there_is_one() -> None:
