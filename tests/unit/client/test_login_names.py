@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.client.login.names import expand_issuer_name, expand_role_name
-from keystead.errors import UsageError
+from keystead.errors import ForbiddenError, UsageError
 
 
 def test_a_role_is_given_by_name_or_arn() -> None:
@@ -21,5 +21,5 @@ def test_other_names_are_rejected_before_a_sign_in(name: str) -> None:
 def test_an_issuer_is_given_by_url_or_by_its_default_name() -> None:
     assert expand_issuer_name("login.example/realms/acme") == "https://login.example/realms/acme"
     assert expand_issuer_name("http://localhost:8080") == "http://localhost:8080"
-    with pytest.raises(UsageError, match="does not begin with a host name"):
+    with pytest.raises(ForbiddenError, match="does not begin with a host name"):
         expand_issuer_name("acme")

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from keystead.errors import UsageError
+from keystead.errors import ForbiddenError, UsageError
 from keystead.identifiers import OWN_ACCOUNT_ROLE_PREFIX
 
 _ROLE_PATTERN: Final = re.compile(r"(?:role/|(?!.*/))((?:[!-~]+/)?[\w+=,.@-]{1,64})", re.ASCII)
@@ -21,12 +21,12 @@ def expand_role_name(role: str) -> str:
 
 
 def expand_issuer_name(issuer: str) -> str:
-    """Return an issuer's URL. Its name is the URL without ``https://``; raises UsageError for a custom name."""
+    """Return an issuer's URL. Its name is the URL without ``https://``; raises ForbiddenError for a custom name."""
     if "://" in issuer:
         return issuer
     host = issuer.partition("/")[0]
     if "." not in host and ":" not in host:
-        raise UsageError(
+        raise ForbiddenError(
             f"the issuer {issuer!r} does not begin with a host name",
             "specify its URL, which keystead principal issuer list shows on the host",
         )
