@@ -295,7 +295,7 @@ def test_a_replaced_key_keeps_its_last_backup_until_a_drill(host: Service, tmp_p
     assert "need another recovery key" in fail(ExitStatus.REFUSED, *stale)
 
     run(*shlex.split(advice.stderr.rpartition("next: keystead")[2]))
-    wait_until(lambda: not any(last_for_old_key.parent.iterdir()))
+    wait_until(lambda: all(file.match("settings-*") for file in last_for_old_key.parent.iterdir()))
     assert foreign.exists()
     assert [one["drilled"] for one in read_report(host.data)["recipients"]] == [True]
 
@@ -455,6 +455,42 @@ def test_a_reverted_host_takes_no_backup_that_would_hide_the_newer_data(tmp_path
         set_up(service)
         ciphertexts.append(create_ciphertext(service))
     assert json.loads(run("backup", "drill", "--from", target, "--recovery-key", key, "--json"))["opened_keys"] == 2
+
+
+@pytest.mark.soak
+@only_sqlite("a snapshot of a single host includes its database")
+@pytest.mark.parametrize("has_notices", [True, False])
+def test_a_host_that_is_reverted_across_a_new_recovery_key_gives_no_stale_restore(
+    tmp_path: Path, *, has_notices: bool
+) -> None:
+    data, second, third = tmp_path / "data", tmp_path / "second.key", tmp_path / "third.key"
+    with running_keystead(data) as service:
+        target, first = set_up(service)
+    shutil.copytree(data, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+    with running_keystead(data):
+        run("backup", "recipient", "replace", "--recovery-key", second, "--data", data)
+    shutil.rmtree(data)
+    (tmp_path / "snapshot").rename(data)
+    restore = ("restore", "--dry-run", "--from", target, "--recovery-key")
+    setup = ("backup", "setup", "--to", target, "--data", data, "--recovery-key")
+    if not has_notices:
+        for notice in target.glob("*/settings-*"):
+            notice.unlink()
+    assert "need another recovery key" in fail(ExitStatus.REFUSED, *restore, first)
+    with running_keystead(data) as service:
+        if has_notices:
+            assert "would hide the later changes" in fail(ExitStatus.REFUSED, *setup, second)
+            assert "gone back in time" in fail(ExitStatus.REFUSED, "backup", "now", "--data", data)
+            run("repository", "accept-loss", "--yes", "--data", data)
+            assert "was removed" in fail(ExitStatus.REFUSED, *setup, first)
+            run(*setup, third)
+            wait_until(lambda: not read_status_json(data)["problems"])
+            assert len(read_report(data)["recipients"]) == 1
+            run(*restore, third)
+        else:
+            run("backup", "now", "--data", data)
+        create_ciphertext(service)
+    assert "need another recovery key" in fail(ExitStatus.REFUSED, *restore, second)
 
 
 @pytest.mark.soak

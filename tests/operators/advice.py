@@ -46,6 +46,8 @@ class Operator:
         self.host = Host(folder / "data", self.clock)
         self.expected: dict[bytes, str] = {}
         """What Decrypt must do with each ciphertext."""
+        self.keys: dict[bytes, str] = {}
+        self._undone_revocations: list[bytes] = []
         self.checks_restores = True
         self.last_backup = ""
         self.recovery_key = "recovery.key"
@@ -70,7 +72,7 @@ class Operator:
         if command.startswith("keystead restore"):
             output = self._move_to_restored_host(command)
         else:
-            result = self.host.run(command + " --yes" * ("accept-loss" in command))
+            result = self.host.run(self.sign(command) + " --yes" * ("accept-loss" in command))
             output = result.stdout + result.stderr
         if file := re.match(r"keystead backup --to (\S+)", command):
             self.last_backup = file[1]
@@ -84,10 +86,21 @@ class Operator:
         for line in re.findall(r"next: .*", output):
             for following in find_commands(line)[:1]:
                 self.follow(following)
+        while self._undone_revocations:
+            self.revoke(self._undone_revocations.pop())
+
+    def revoke(self, blob: bytes) -> None:
+        self.host.kms.disable_key(KeyId=self.keys[blob])
+        self.expect(blob, REVOKED)
 
     def _fill_in_placeholders(self, command: str) -> str:
         command = command.replace("TARGET", str(self.target)).replace("BACKUP", self.last_backup)
         return command.replace("recovery.key", self.recovery_key)
+
+    def sign(self, command: str, host: Host | None = None) -> str:
+        """Add the signature of the only operator to a request."""
+        option = f"--sign-with {(host or self.host).data}/operator/operator_key"
+        return command.replace("domain request", f"domain request {option}")
 
     def _check_for_harm(self, command: str, output: str, before: dict[bytes, str]) -> None:
         for blob, outcome in self.host.try_to_decrypt(self.expected).items():
@@ -95,7 +108,7 @@ class Operator:
                 self.host.require_outcomes({blob: self.expected[blob]}, f"{command} must do no harm")
             elif before[blob] != READABLE and outcome == READABLE and self.expected[blob] == REVOKED:
                 assert "repeat the lost changes" in output, f"{command} silently undid a revocation"
-                self.expect(blob, READABLE)
+                self._undone_revocations.append(blob)
 
     def _move_to_restored_host(self, command: str) -> str:
         self.host.stop()
@@ -160,6 +173,13 @@ class Operator:
             source = "--from TARGET --recovery-key recovery.key"
         return f"keystead restore {source} --data {data}"
 
+    def _remove_missing_modules(self, restored: Host) -> None:
+        """A backup lacks the modules that were added after it."""
+        for command in find_commands("\n".join(_list_advice(restored.read_status()))):
+            if "remove-module" in command:
+                restored.run(self.sign(command, restored))
+                wait_until(lambda: not restored.read_status()["problems"])
+
     def _check_restore(self, status: dict, stated_time: float) -> None:
         """Restore on an empty host, which must have every change up to the stated time."""
         promised = {blob: self.expected[blob] for blob, changed in self._change_times.items() if changed < stated_time}
@@ -169,6 +189,7 @@ class Operator:
             empty.start()
             empty.wait_for_modules()
             empty.require_outcomes(promised, "the restore succeeded")
+            self._remove_missing_modules(empty)
             status = empty.read_status()
             assert status["healthy"], status["problems"]
         except AssertionError as error:

@@ -17,7 +17,7 @@ import asyncpg
 
 from keystead.admin.backup.continuous_status import summarize_continuous_backup
 from keystead.host.data_directory import locate_repository
-from keystead.host.service_names import format_monitoring_address
+from keystead.host.service_names import format_monitoring_address, read_module_list
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, TIMEOUT_SECONDS, get_outcome, wait_until
@@ -79,8 +79,13 @@ class Host:
         return environment | ({"PYTHONPATH": _SOURCE} if _SOURCE else {})
 
     def wait_for_modules(self) -> None:
-        """Wait until all modules have the newest domain. Until then, some reject requests."""
-        wait_until(lambda: {module["state"] for module in self.read_status()["modules"]} == {"live"})
+        """Wait until this host's modules have the newest domain. Until then, some reject requests."""
+        names = set(read_module_list(self.data))
+
+        def are_live():
+            return {module["state"] for module in self.read_status()["modules"] if module["name"] in names} == {"live"}
+
+        wait_until(are_live)
 
     def stop(self) -> None:
         if self.service is not None:

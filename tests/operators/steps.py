@@ -13,9 +13,13 @@ from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import ON_POSTGRESQL, modify_repository, query_repository
-from tests.operators.advice import READABLE, REVOKED, Operator, find_commands
+from tests.operators.advice import READABLE, Operator, find_commands
 from tests.operators.host import Host
 
+AUTOMATIC_BACKUPS = "keystead backup setup --to TARGET --recovery-key recovery.key"
+CONTINUOUS_BACKUP = "keystead backup continuous --to TARGET"
+MANUAL_BACKUPS = "the continuous backup with backup files"
+"""Stands for an operator who keeps these until ``status`` advises something else."""
 DAY_SECONDS = 86_400
 _NO_SETTLING = "rotation_settle = 0"
 _DAMAGE_EVENT_PATTERN = re.compile("backup_segment_lost|backup_chain_ended|full_backup_lost")
@@ -27,7 +31,7 @@ class History:
     def __init__(self, operator: Operator, random: Random) -> None:
         self.operator = operator
         self.random = random
-        self.keys: dict[bytes, str] = {}
+        self.keys = operator.keys
 
     @property
     def host(self) -> Host:
@@ -48,7 +52,11 @@ class History:
         self.host.start()
         self.encrypt()
         self.encrypt()
-        self.operator.follow(command)
+        if command == MANUAL_BACKUPS:
+            self.host.run(CONTINUOUS_BACKUP.replace("TARGET", str(self.operator.target)))
+            self.back_up()
+        else:
+            self.operator.follow(command)
 
     def encrypt(self) -> bytes:
         key = retry_until_success(self.host.kms.create_key)["KeyMetadata"]["KeyId"]
@@ -57,25 +65,37 @@ class History:
         self.operator.expect(blob, READABLE)
         return blob
 
-    def revoke(self, blob: bytes) -> None:
-        self.host.kms.disable_key(KeyId=self.keys[blob])
-        self.operator.expect(blob, REVOKED)
-
     def work(self) -> None:
         # The first key is never disabled, so that there is always a readable ciphertext to lose.
-        self.revoke(self.random.choice(list(self.keys)[1:]))
+        self.operator.revoke(self.random.choice(list(self.keys)[1:]))
         self.encrypt()
 
     def back_up(self) -> None:
         if self.is_automatic:
             self.operator.follow("keystead backup now")
         else:
-            self.operator.follow(f"keystead backup --with-root-slots --to {self.operator.choose_name('full')}.backup")
+            self.operator.follow(f"keystead backup --to {self.operator.choose_name('full')}.backup --with-root-slots")
+            wait_until(lambda: not self.host.read_status()["continuous_backup"]["needs_full_backup"])
 
     def replace_recovery_key(self) -> None:
         """The command advises a drill."""
         self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
         self.operator.follow("keystead backup recipient replace --recovery-key recovery.key")
+
+    def add_recovery_key(self) -> None:
+        self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
+        self.operator.follow("keystead backup recipient add --recovery-key recovery.key")
+
+    def change_target(self) -> None:
+        self.operator.target = self.operator.target.with_name(self.operator.choose_name("target"))
+        self.operator.target.mkdir()
+        self.operator.follow(AUTOMATIC_BACKUPS if self.is_automatic else CONTINUOUS_BACKUP)
+
+    def set_up_again(self) -> None:
+        """Switch the backups off, and on again with a new stream key."""
+        self.operator.follow("keystead backup continuous --off")
+        self.work()
+        self.operator.follow(AUTOMATIC_BACKUPS)
 
     def rotate(self) -> None:
         self._shorten_rotations()
@@ -100,14 +120,16 @@ class History:
         wait_until(lambda: get_outcome(self.host.kms.generate_random, NumberOfBytes=1) == READABLE)
 
     def rotate_and_drop(self) -> None:
-        self.host.run(f"keystead domain request {self._format_signature()} change-parameters --retirement 1s")
+        command = self.operator.sign("keystead domain request change-parameters --retirement 1s")
+        result = self.host.run(command, check=False)
+        assert result.returncode == 0 or "parameters unchanged" in result.stderr
         self.rotate()
         # Only an automatic backup to another disk permits the drop.
         if not self.is_automatic or self.host.read_status()["automatic_backup"]["is_on_host"]:
             self.back_up()
         while "drop-domain-key" not in (command := wait_until(self._read_rotation_advice)[0]):
             self.operator.follow(command)
-        self.operator.follow(command.replace("request", f"request {self._format_signature()}"))
+        self.operator.follow(command)
 
     def _read_rotation_advice(self) -> list[str]:
         lines = self.host.run("keystead rotation status").stdout.splitlines()
@@ -200,11 +222,12 @@ class History:
 
     def empty_target(self) -> None:
         """Delete all files in the target while the host runs."""
-        event = "full_backup_lost" if self.is_automatic else "backup_chain_ended"
-        earlier_count = self.host.read_log().count(event)
+        earlier_count = self.host.read_log().count("full_backup_lost")
         for file in self.operator.target.glob("*/*"):
             file.unlink(missing_ok=True)
-        wait_until(lambda: self.host.read_log().count(event) > earlier_count)
+        # The log would not show a second loss of segments, because it leaves out repeated events.
+        wait_until(lambda: any(self.operator.target.glob("*/*.segment")))
+        wait_until(lambda: not self.is_automatic or self.host.read_log().count("full_backup_lost") > earlier_count)
         self.work()
 
     def replace_target_disk(self) -> None:
@@ -218,7 +241,7 @@ class History:
         blob = self.encrypt()
         key = self.keys[blob]
         (row,) = query_repository(self.host.data, "SELECT head, head_hash FROM keys WHERE key_id = ?", key)
-        self.revoke(blob)
+        self.operator.revoke(blob)
         with self.stopped():
             modify_repository(self.host.data, ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (*row, key)))
             self.host.may_have_rolled_back_keys = True
@@ -236,7 +259,7 @@ def _overwrite(file: Path) -> None:
 STEPS = (
     *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "revert_host", "fail_over", "lose_host"),
     *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "empty_target"),
-    *("replace_target_disk", "roll_back_key"),
+    *("replace_target_disk", "roll_back_key", "change_target", "set_up_again"),
     # On PostgreSQL, a copy of the data directory would share the database.
     *(() if ON_POSTGRESQL else ("clone",)),
 )
@@ -244,7 +267,8 @@ STEPS = (
 
 def choose_steps(random: Random, count: int, *, is_automatic: bool) -> list[str]:
     """Return random steps. A revert goes back across some of those before it."""
-    steps = random.choices([*STEPS, "revert_host", *["replace_recovery_key"] * is_automatic], k=count)
+    recipient_steps = ["replace_recovery_key", "add_recovery_key"] * is_automatic
+    steps = random.choices([*STEPS, "revert_host", "revert_host", *recipient_steps], k=count)
     if "revert_host" in steps:
         steps.insert(random.randint(0, steps.index("revert_host")), "take_snapshot")
     return steps

@@ -15,20 +15,20 @@ from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
 from tests.forking.programs import Forking, use_forking
 from tests.operators.advice import Operator
-from tests.operators.steps import History, choose_steps
+from tests.operators.steps import AUTOMATIC_BACKUPS, CONTINUOUS_BACKUP, MANUAL_BACKUPS, History, choose_steps
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-AUTOMATIC_BACKUPS = "keystead backup setup --to TARGET --recovery-key recovery.key"
-CONTINUOUS_BACKUP = "keystead backup continuous --to TARGET"
-SETUP_COMMANDS = (*[AUTOMATIC_BACKUPS] * 3, f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", CONTINUOUS_BACKUP)
+SETUP_COMMANDS = (*[AUTOMATIC_BACKUPS] * 3, f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", MANUAL_BACKUPS)
 STEPS_PER_HISTORY = 4
 _OTHER_FILE_SYSTEM = "/dev/shm"  # noqa: S108 - the parent of a private directory
 
 
 @pytest.fixture
 def operator(tmp_path, monkeypatch):
-    with TemporaryDirectory(dir=_OTHER_FILE_SYSTEM) as target:
-        operator = Operator(tmp_path, Path(target))
+    with TemporaryDirectory(dir=_OTHER_FILE_SYSTEM) as disk:
+        target = Path(disk, "target")
+        target.mkdir()
+        operator = Operator(tmp_path, target)
         monkeypatch.setattr("botocore.crt.auth.get_current_datetime", operator.clock.read_time)
         yield operator
 
@@ -61,7 +61,7 @@ def test_the_full_backup_that_the_continuous_backup_advises_restores(operator):
     "setup",
     [
         pytest.param(AUTOMATIC_BACKUPS, id="automatic"),
-        pytest.param(CONTINUOUS_BACKUP, id="manual", marks=pytest.mark.soak),
+        pytest.param(MANUAL_BACKUPS, id="manual", marks=pytest.mark.soak),
     ],
 )
 def test_a_host_that_is_reverted_across_a_rotation_keeps_its_keys(operator, setup):
@@ -76,12 +76,37 @@ def test_a_target_that_has_lost_everything_gets_a_new_full_backup(operator, step
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize(
+    ("setup", "steps"),
+    [
+        (AUTOMATIC_BACKUPS, "replace_recovery_key work"),
+        (AUTOMATIC_BACKUPS, "replace_recovery_key empty_target"),
+        (AUTOMATIC_BACKUPS, "replace_recovery_key replace_target_disk"),
+        (AUTOMATIC_BACKUPS, "add_recovery_key"),
+        (AUTOMATIC_BACKUPS, "change_target work"),
+        (AUTOMATIC_BACKUPS, "set_up_again"),
+        (AUTOMATIC_BACKUPS, "roll_back_key"),
+        (MANUAL_BACKUPS, "change_target work"),
+        (MANUAL_BACKUPS, "work idle_for_a_week replace_target_disk"),
+    ],
+    ids=lambda text: {AUTOMATIC_BACKUPS: "automatic", MANUAL_BACKUPS: "manual"}.get(text, text),
+)
+def test_the_advice_after_a_revert_loses_nothing(operator, setup, steps):
+    play(operator, Random(0), setup, ["take_snapshot", *steps.split(), "revert_host", "work"])
+
+
+@pytest.mark.soak
+def test_a_restored_host_gets_healthy_without_a_module_that_its_backup_lacks(operator):
+    play(operator, Random(0), MANUAL_BACKUPS, ["change_members", "lose_host"])
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize("_number", range(choose_repetitions(16 if ON_POSTGRESQL else 1, 60)))
 def test_random_histories(operator, _number):
     with use_random_seed() as seed:
         random = Random(seed)
         setup = random.choice(SETUP_COMMANDS)
-        steps = choose_steps(random, STEPS_PER_HISTORY, is_automatic=setup != CONTINUOUS_BACKUP)
+        steps = choose_steps(random, STEPS_PER_HISTORY, is_automatic=setup != MANUAL_BACKUPS)
         if random.randrange(4) == 0:
             operator.target = operator.folder / "target-on-the-same-disk"
             operator.target.mkdir()

@@ -15,6 +15,7 @@ class RecoveryPlan:
         self._dropped = dropped_domain_keys
         self._digests: set[bytes] = set()
         self._replaced_heads: set[bytes] = set()
+        self._changed_records: set[tuple[KeyId, bytes]] = set()
         self._dropped_key_by_head: dict[bytes, bytes] = {}
         self._unknown_domain_keys: set[bytes] = set()
         self.changed_keys: set[KeyId] = set()
@@ -22,6 +23,8 @@ class RecoveryPlan:
         self.created_keys: set[KeyId] = set()
         self.keys_losing_material: set[KeyId] = set()
         """The keys that are deleted, shredded or discarded, or whose material is removed."""
+        self.is_complete = True
+        """False if some changes cannot be applied: they are unknown, or two of them replace the same record."""
 
     @property
     def change_count(self) -> int:
@@ -30,9 +33,16 @@ class RecoveryPlan:
 
     def add_change(self, content: bytes) -> None:
         """Add the effects of an encoded change."""
+        if sha256(content) in self._digests:
+            return
         self._digests.add(sha256(content))
         affected = journal.find_affected_keys(content)
         written = journal.list_key_changes(content)
+        # Rewraps do not count, because a recovery skips them if their key has changed.
+        records = {(key.key_id, key.replaces) for key in written if key.replaces and key.key_id in affected}
+        if not content or records & self._changed_records:
+            self.is_complete = False
+        self._changed_records |= records
         self.changed_keys |= affected
         self.keys_losing_material |= affected - {key.key_id for key in written}
         for key in written:

@@ -4,7 +4,7 @@ Several coordinators may do this at once. If two append at the same position, th
 succeed.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -141,15 +141,21 @@ class SqlJournal:
         Each host compares its own copy of the journal with the database to detect data loss. Copies from earlier epochs
         are no longer compared.
         """
+        return (await self._append_next(partial(journal.build_journal_reset_entry, now=now))).epoch
 
-        async def start(transaction: Transaction) -> int:
-            entry = journal.build_journal_reset_entry(await read_newest(transaction), now)
+    async def append_empty_entry(self, now: int) -> Checkpoint:
+        """Append an entry without changes, and return its checkpoint, which no earlier copy of the database has."""
+        return await self._append_next(partial(journal.build_entry, changes=(), now=now))
+
+    async def _append_next(self, build_entry: Callable[[Checkpoint | None], JournalEntry]) -> Checkpoint:
+        async def append(transaction: Transaction) -> Checkpoint:
+            entry = build_entry(await read_newest(transaction))
             await _append((entry,), transaction)
-            return entry.epoch
+            return entry.checkpoint
 
         while True:
             with suppress(ConflictError):  # a coordinator appended an entry meanwhile
-                return await self._database.write(start)
+                return await self._database.write(append)
 
     async def append(self, entries: Sequence[JournalEntry]) -> None:
         """Append entries to a copy of the journal."""

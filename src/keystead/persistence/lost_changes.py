@@ -156,6 +156,21 @@ async def compare_with_journal_copy(
     )
 
 
+async def report_unknown_changes(database: Database, missing: Checkpoint, reporter: str, now: int) -> bool:
+    """Record a loss of unknown changes if the database has lost this journal entry, and return whether it has.
+
+    Raises RepositoryUnavailable, and ConflictError if the database's journal changes during the comparison.
+    """
+    stored = SqlJournal(database)
+    newest = await stored.read_newest()
+    is_superseded = newest is not None and missing.epoch < newest.epoch
+    is_pruned = missing.position < await stored.read_oldest_position()
+    if is_superseded or is_pruned or await contains_checkpoint(database, missing):
+        return False
+    unknown = LostChange(missing.position, 0, missing.hash, now, b"")
+    return await database.write(partial(_queue_changes_for_recovery, missing, newest, reporter, [unknown]))
+
+
 async def _find_earliest_missing_entry(
     database: Queries, missing: JournalEntry, older: AsyncIterator[JournalEntry], oldest_position: int
 ) -> JournalEntry:

@@ -15,6 +15,8 @@ class DomainSeparationLabel(bytes, Enum):
     AUDIT_TRAIL_TAG = b"keystead/v1/audit-trail-tag"
     AUTHENTICATION_CHALLENGE = b"keystead/v1/authentication-challenge"
     BACKUP_DESCRIPTION = b"keystead/v1/backup-description"
+    BACKUP_NOTICE = b"keystead/v1/backup-notice"
+    BACKUP_NOTICE_KEY = b"keystead/v1/backup-notice-key"
     BACKUP_RECIPIENT = b"keystead/v1/backup-recipient"
     BACKUP_SEGMENT = b"keystead/v1/backup-segment"
     BACKUP_STREAM_ID = b"keystead/v1/backup-stream-id"

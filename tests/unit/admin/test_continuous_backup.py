@@ -14,7 +14,7 @@ from keystead.admin.backup.commands import preview_restore, restore_to_directory
 from keystead.admin.backup.continuous_files import write_state_file
 from keystead.admin.backup.create import create_backup
 from keystead.admin.backup.replay import ReplayOptions
-from keystead.bootstrap.runtime.continuous_backup import open_segment_store
+from keystead.bootstrap.runtime.continuous_backup import open_segment_store, open_stream
 from keystead.cli.app import run_cli as run_command
 from keystead.core.backup_segments import derive_stream_id
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
@@ -99,6 +99,7 @@ class Host:
         self.context = shipper.JournalShipperDependencies(
             database=self.database,
             disk=HostDisk(self.data / "coordinator"),
+            open_stream=open_stream,
             origin=identify_origin(self.data),
             host="host-a",
             is_member=is_member,
@@ -107,7 +108,7 @@ class Host:
             report=lambda event, **_: self.events.append(event),
         )
         self.files = HostFiles(self.data, self.data / "domain", self.domain.state.domain_id, self.data, HostDisk)
-        store = open_segment_store(str(self.target), None, STREAM_KEY)
+        store = open_segment_store(str(self.target), None, self.settings.stream_key)
         self.shipper = shipper.JournalShipper(self.settings, store, self.files, self.context)
 
     def stop(self):

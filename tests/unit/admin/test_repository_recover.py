@@ -18,6 +18,7 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys.record import KeyTransaction
 from keystead.errors import ChangesStopped
 from keystead.host.terminal import ExitStatus
+from keystead.persistence.journal import SqlJournal
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_metadata_change
@@ -63,6 +64,27 @@ def test_changes_under_a_lost_domain_key_are_refused_and_the_advised_restore_has
     assert advised in problem.next_step
     assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "base")))) == ExitStatus.DONE
     assert list_keys(host.folder / "data-restored") == "abc"
+
+
+def test_a_restore_is_advised_if_the_target_lacks_the_earliest_lost_changes(host, capsys):
+    host.take_snapshot()
+    host.ship_each("b", "c")
+    host.run(SqlJournal(host.database).prune(0, max_bytes=0))
+    for segment in host.list_segments():
+        segment.unlink()
+    host.ship()
+    host.back_up("newest")
+    host.ship_each("d")
+    revert(host)
+    with chdir(host.data):
+        (problem,) = host.run(check_for_lost_changes(host.database, host.data))
+    (advised,) = re.findall(r"keystead (restore [^;]*)", problem.next_step)
+    assert run_repository_command(host, "recover") == ExitStatus.FAILED
+    printed = capsys.readouterr().err
+    assert advised in printed
+    assert "take a full backup" not in printed
+    assert run_cli(shlex.split(advised.replace("BACKUP", str(host.folder / "newest")))) == ExitStatus.DONE
+    assert list_keys(host.folder / "data-restored") == "abcd"
 
 
 def test_nothing_changes_until_the_plan_is_confirmed_on_a_terminal(host, capsys, monkeypatch):

@@ -33,6 +33,11 @@ def test_the_plan_names_every_key_that_loses_material():
     assert plan.keys_losing_material == {"shredded", "suspended", "discarded"}
 
 
+def test_a_plan_with_two_changes_of_the_same_record_is_incomplete():
+    assert build_plan(make_change("key"), make_change("key"), make_change("other")).is_complete
+    assert not build_plan(make_change("key"), make_change("key", ends=True)).is_complete
+
+
 def test_a_rewrap_under_an_unknown_domain_key_cannot_be_recovered():
     rewrap = journal.KeysRewrappedEvent(make_change("key", domain_key=b"unknown").change.keys)
     assert build_plan(rewrap).find_missing_domain_keys() == [b"unknown"]

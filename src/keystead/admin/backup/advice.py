@@ -6,10 +6,11 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.continuous_files import read_policy, read_state_file
+from keystead.admin.backup.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import systemd_units
 from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
+from keystead.core.backup_notices import Notice
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
     has_usable_hsm,
@@ -89,15 +90,26 @@ def format_setup_command(data: Path) -> str:
     target = ["TARGET"]
     with suppress(OSError):
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
-        if settings is not None:
-            target = [settings.target] if settings.s3 is None else [settings.target, "--s3-settings", "FILE"]
+        newer = read_newer_notice(data)
+        chosen = settings if newer is None else newer.choices
+        if chosen is not None:
+            target = [chosen.target, "--s3-settings", "FILE"] if "://" in chosen.target else [chosen.target]
     return format_command("backup", "setup", "--to", *target, "--recovery-key", "recovery.key", data=data)
+
+
+def describe_newer_notice(notice: Notice) -> str:
+    """Return the problem of a host whose backup settings were reverted."""
+    later = f"to {notice.choices.target}"
+    if notice.choices.recipients:
+        later += f", for the recovery key {' and '.join(notice.choices.recipients)}"
+    stopped = "full backups are" if notice.end is None else "all backups are"
+    return f"this host has gone back in time, so {stopped} stopped: they had since been set up anew, {later}"
 
 
 def suggest_proved_backup(data: Path) -> str:
     """Return the next step towards a backup that is encrypted and tested."""
     with suppress(OSError):
-        if read_policy(data) is not None:
+        if read_policy(data) is not None and read_newer_notice(data) is None:
             return format_command("backup", "now", data=data)
     if _is_backed_up_by_job(data):
         return "see 'Back up' in docs/how-to/containers.md or docs/how-to/kubernetes.md"

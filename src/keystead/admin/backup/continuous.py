@@ -2,18 +2,21 @@
 
 import os
 import time
+from collections.abc import Collection
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
+from msgspec.structs import replace
 
-from keystead.admin.backup import continuous_units, predecessors
+from keystead.admin.backup import continuous_units, notices, predecessors, recovery_keys
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.continuous_files import (
     read_failure_reason,
     read_foreign_origin,
+    read_own_notices,
     read_policy,
     read_state_file,
     write_policy,
@@ -22,6 +25,7 @@ from keystead.admin.backup.continuous_files import (
 from keystead.admin.backup.replay import ReplayOptions
 from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store, open_target
 from keystead.core import journal
+from keystead.core.backup_notices import BackupChoices
 from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
 from keystead.host import open_directories, service_names
@@ -110,7 +114,11 @@ def _is_valid_endpoint_url(text: str) -> bool:
 
 def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
     """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
-    switch = start_shipping(data, target, read_s3_settings(s3_settings))
+    s3 = read_s3_settings(s3_settings)
+    _require_installation(data)
+    notices.require_current_settings(data)
+    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    switch = start_shipping(data, notices.build_choices(target, keys, read_policy(data)), s3)
     _print_backup_destination(switch.setup, as_json=as_json)
     if not switch.is_shipping:
         return report_idle_coordinator(data)
@@ -129,7 +137,9 @@ def report_idle_coordinator(data: Path) -> int:
     return ExitStatus.WAITING
 
 
-def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_key: bool = False) -> TargetSwitch:
+def start_shipping(
+    data: Path, choices: BackupChoices, s3: S3Settings | None, *, replaces_key: bool = False
+) -> TargetSwitch:
     """Give the coordinator a target, and wait for its first upload.
 
     If the coordinator cannot use the new target, it goes back to the previous one. Raises OperatorError.
@@ -141,6 +151,7 @@ def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_k
             "continuous backup is unavailable until the upgrade is finished",
             format_command("upgrade", "finish", data=data),
         )
+    target = choices.target
     is_directory = "://" not in target
     has_copies = has_units and not is_postgresql_url(locate_repository(data))
     # Keep the key that encrypts the continuous backup. Earlier full backups contain that key, so changes in the new
@@ -160,15 +171,21 @@ def start_shipping(data: Path, target: str, s3: S3Settings | None, *, replaces_k
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
     predecessors.record_original(data)
+    if is_copy:
+        _remove_state_files(data, state_files.NOTICE_FILES)
     try:
         if former is None or former.target != settings.target or is_copy:
             predecessors.require_stopped_predecessors(data, settings)
         if is_directory:
-            _create_host_backup_directory(Path(settings.target), stream_id, data)
+            earlier = {one.stream_id for one in read_own_notices(data).places if one.target == settings.target}
+            for name in {stream_id, *earlier}:
+                _create_host_backup_directory(Path(settings.target), name, data)
         store.list_numbers(0)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
+    notices.record_choices(data, None if is_copy else former, settings, replace(choices, target=settings.target))
+    predecessors.record_own_streams(data, settings)
     if former is not None and former.target != settings.target:
         print_message(f"the previous target {former.target} gets no more backups")
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
@@ -215,10 +232,9 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
         print_message("continuous backup was already off")
     predecessors.record_original(data)
-    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
-        open_directories.remove_files(
-            directory_fd, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE}
-        )
+    # When backups are set up again, the original must still know which directories it has left.
+    kept = state_files.NOTICE_FILES if read_foreign_origin(data) is None else frozenset()
+    _remove_state_files(data, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE} - kept)
     if read_policy(data) is not None:
         write_policy(data, None)
         print_message("automatic full backups are off too")
@@ -226,6 +242,11 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
         continuous_units.uninstall_units()
     _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
     return ExitStatus.DONE
+
+
+def _remove_state_files(data: Path, names: Collection[str]) -> None:
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
+        open_directories.remove_files(directory_fd, names)
 
 
 def _require_installation(data: Path) -> None:

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.core.backup_catalog import BackupPolicy
+from keystead.core.backup_notices import Notice, OwnNotices
 from keystead.core.backup_segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
@@ -66,6 +67,17 @@ def read_foreign_origin(data: Path) -> Origin | None:
         return None
     progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
     return state_files.find_foreign_origin(settings, progress, identify_origin(data))
+
+
+def read_own_notices(data: Path) -> OwnNotices:
+    """Return what this host remembers of its notices; raises OSError."""
+    return read_state_file(data, state_files.OWN_NOTICES_FILE, OwnNotices) or OwnNotices()
+
+
+def read_newer_notice(data: Path) -> Notice | None:
+    """Return the notice with which the coordinator found this host to be behind, if it still is; raises OSError."""
+    notice = read_state_file(data, state_files.NEWER_NOTICE_FILE, Notice)
+    return notice if notice is not None and read_own_notices(data).is_behind(notice) else None
 
 
 def read_failure_reason(data: Path) -> str | None:

@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup.advice import format_setup_command
-from keystead.admin.backup.continuous_files import read_failure_reason, read_foreign_origin
+from keystead.admin.backup.advice import describe_newer_notice, format_setup_command
+from keystead.admin.backup.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
 from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -63,10 +63,11 @@ def find_continuous_backup_problems(
     """
     if report is None:
         return
-    origin = reason = None
+    origin = reason = newer = None
     with suppress(OSError):  # under systemd, only root can read these files
         origin = read_foreign_origin(data)
         reason = read_failure_reason(data)
+        newer = read_newer_notice(data)
     # The coordinator decides: this command may see the directory through another mount, or from outside a container.
     if origin is not None and report.failing:
         yield Problem(
@@ -76,7 +77,12 @@ def find_continuous_backup_problems(
             f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})",
         )
         return
-    if report.host_rolled_back:
+    if newer is not None:
+        step = f"once no changes are missing, set up backups with a current recovery key: {format_setup_command(data)}"
+        yield Problem(describe_newer_notice(newer), step)
+        if newer.end is not None:
+            return
+    elif report.host_rolled_back:
         yield Problem(
             "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
             "revoked access keys may work again",

@@ -24,6 +24,7 @@ from keystead.services.coordinator.continuous_backup.state_files import RestoreS
 
 _DESCRIPTION_STANZA: Final = ("keystead-backup",)
 _TAG_STANZA: Final = ("keystead-tag",)
+_PREDECESSORS_STANZA: Final = ("keystead-follows",)
 _LABEL: Final = DomainSeparationLabel.BACKUP_DESCRIPTION
 
 
@@ -40,7 +41,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     start: RestoreStartingPoint | None
     """None if no continuous backup follows this one."""
     predecessors: dict[str, int] = {}
-    """The last segment of each other stream, as of when this host was restored or copied."""
+    """The last segment of each other stream, as of when this host was restored or copied, or left it."""
 
 
 class OpenedHeader(NamedTuple):
@@ -74,6 +75,7 @@ def build_header(description: Description, recipients: Sequence[Recipient]) -> O
             age.Stanza(_TAG_STANZA, recipient.salt + Mac(recipient.tag_key).compute_tag(sealed))
             for recipient in recipients
         ),
+        age.Stanza(_PREDECESSORS_STANZA, msgspec.json.encode(description.predecessors)),
     ]
     return OpenedHeader(description, age.build_header(file_key, stanzas), file_key)
 
@@ -89,6 +91,15 @@ def write_file(path: Path, opened: OpenedHeader, plaintext: Iterable[bytes]) -> 
         file.flush()
         os.fsync(file.fileno())
     return digest.hexdigest()
+
+
+def read_claimed_predecessors(start: bytes) -> dict[str, int]:
+    """Return the predecessors that a header names in the clear. Anyone can forge them, so use them only to refuse."""
+    with suppress(FormatError, msgspec.DecodeError):
+        stanzas = age.parse_header(start).stanzas
+        content = b"".join(body for arguments, body in stanzas if arguments == _PREDECESSORS_STANZA)
+        return msgspec.json.decode(content, type=dict[str, int])
+    return {}
 
 
 def open_header(start: bytes, identity: age.Identity) -> OpenedHeader:

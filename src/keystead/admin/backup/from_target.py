@@ -161,7 +161,7 @@ def _restore(
         if path.rpartition("/")[0] == stream.id and path > candidates[0].path and source.until is None
     ]
     backup, summary = _unpack_first_intact(candidates, directory, database, damaged)
-    gaps = _find_missing_end(stream, last_segment) if source.until is None else []
+    gaps = _find_missing_end(survey, stream, last_segment) if source.until is None else []
     if not stream.id:
         gaps += damaged  # no later changes make up for a newer backup
     replayed = source if stream.last_segment is not None else None
@@ -175,7 +175,7 @@ def _restore(
     result = prove_backup(directory, summary.manifest.domain)
     changes, taken = summary.changes, summary.manifest.taken
     if changes is not None and source.until is not None and changes.keys_until < source.until:
-        gaps += _find_missing_end(stream, last_segment)
+        gaps += _find_missing_end(survey, stream, last_segment)
     gaps += filter(None, [None if changes is None else changes.stopped_by, result.problem])
     also_needs = None
     if not summary.manifest.has_root_secrets:
@@ -294,7 +294,7 @@ def _build_target_error(name: str, error: OSError | PeerUnavailable) -> Operator
     return kind(f"cannot read {name}: {error}", "check the target and its permissions, and try again")
 
 
-def _find_missing_end(stream: Stream, last_segment: int | None) -> list[str]:
+def _find_missing_end(survey: Survey, stream: Stream, last_segment: int | None) -> list[str]:
     """Return the signs that the host wrote more than the stream has now."""
     start = stream.backups[0].opened.description.start
     if start is None or not stream.id:
@@ -303,9 +303,8 @@ def _find_missing_end(stream: Stream, last_segment: int | None) -> list[str]:
     expected = max(start.segment.number, last_segment or 0)
     if stream.last_segment is None or stream.last_segment.link.number < expected:
         gaps.append(f"the newest changes are gone: {format_segment_name(expected)} is missing, damaged or forged")
-    if stream.is_continued:
-        gaps.append("the host went on with later backups, which are missing or need another recovery key")
-    return gaps
+    later = survey.find_unreadable_successors(stream)
+    return gaps + [f"{name} has later backups or changes, which need another recovery key" for name in later]
 
 
 def _warn_about_result(summary: BackupSummary, stream: Stream, backup: FoundBackup) -> None:

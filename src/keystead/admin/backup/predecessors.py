@@ -9,10 +9,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.continuous_files import read_foreign_origin, read_state_file, write_state_file
+from keystead.admin.backup.continuous_files import (
+    read_foreign_origin,
+    read_own_notices,
+    read_state_file,
+    write_state_file,
+)
 from keystead.bootstrap.runtime.continuous_backup import open_target
 from keystead.core.backup_segments import derive_stream_id
-from keystead.errors import ForbiddenError
+from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.terminal import print_message
 from keystead.services.coordinator.continuous_backup import full_files, state_files
 from keystead.services.coordinator.continuous_backup.targets import format_segment_name, parse_segment_number
@@ -43,12 +48,25 @@ def record_original(data: Path) -> None:
         record_predecessors(data, {progress.stream_id: progress.segment.number})
 
 
+def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None:
+    """Record where this host's earlier streams in the target end, so that a restore notices if one goes on."""
+    recorded = {*read_predecessors(data), derive_stream_id(settings.stream_key)}
+    for place in read_own_notices(data).places:
+        if place.target == settings.target and place.stream_id not in recorded:
+            with suppress(OSError, PeerUnavailable):
+                names = open_target(settings.target, settings.s3, place.stream_id).list_names("")
+                if numbers := list(filter(None, map(parse_segment_number, names))):
+                    # An upload that the coordinator has given up may still arrive.
+                    record_predecessors(data, {place.stream_id: max(numbers) + 1})
+
+
 def require_stopped_predecessors(data: Path, settings: state_files.BackupSettings) -> None:
     """Raise ForbiddenError if a restore from the target could prefer this host to a predecessor that went on.
 
     Raises OSError or PeerUnavailable if the target cannot be read.
     """
     is_replacing = False
+    own_streams = {place.stream_id for place in read_own_notices(data).places}
     for stream_id, last_number in read_predecessors(data).items():
         names = []
         with suppress(FileNotFoundError):
@@ -65,7 +83,7 @@ def require_stopped_predecessors(data: Path, settings: state_files.BackupSetting
                 "for a test copy, choose another directory or prefix with --to. To replace the original, "
                 "shut it down and restore again",
             )
-        is_replacing = True
+        is_replacing = is_replacing or stream_id not in own_streams
     if is_replacing:
         print_message(
             f"this host takes the place of the original in {settings.target}",

@@ -21,8 +21,9 @@ from keystead.admin.backup.continuous_files import read_state_file
 from keystead.admin.backup.predecessors import record_predecessors
 from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay_files import BackupFileUpdater, ReplayStoppedError
-from keystead.bootstrap.runtime.continuous_backup import open_segment_store
+from keystead.bootstrap.runtime.continuous_backup import open_segment_store, open_target
 from keystead.core import journal
+from keystead.core.backup_notices import derive_notice_key
 from keystead.core.backup_segments import (
     EMPTY_JOURNAL_CHECKPOINT,
     NULL_SEGMENT_REFERENCE,
@@ -54,6 +55,7 @@ from keystead.persistence.journal_replay import replay_change
 from keystead.persistence.sealed_file import parse_header
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.notices import read_latest_notice
 from keystead.services.coordinator.continuous_backup.state_files import RestoreStartingPoint, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
 
@@ -115,6 +117,8 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
     try:
         numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
+        if report.stopped_by is None and (source.until is None or report.keys_until < source.until):
+            report = msgspec.structs.replace(report, stopped_by=_describe_end(start.stream_key, source))
         sqlite.merge_wal(directory / SQLITE_FILE)
         record_predecessors(directory, {derive_stream_id(start.stream_key): max(numbers, default=start.segment.number)})
     except (OSError, PeerUnavailable) as error:
@@ -125,6 +129,18 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
     except RepositoryUnavailable as error:
         raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
     return report
+
+
+def _describe_end(stream_key: bytes, source: ReplayOptions) -> str | None:
+    """Return where the host's later changes are, if it has left this stream or target."""
+    directory = open_target(source.target, source.s3, derive_stream_id(stream_key), MAX_S3_ATTEMPTS)
+    notice = read_latest_notice(directory, derive_notice_key(stream_key))
+    if notice is None or notice.end is None:
+        return None
+    text = f"the host went on with later backups in {notice.choices.target}"
+    if notice.choices.recipients:
+        text += f", for the recovery key {' or '.join(notice.choices.recipients)}"
+    return text
 
 
 def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint, target: str) -> list[int]:

@@ -11,9 +11,19 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup import advice, automatic_status, continuous, continuous_files, continuous_units, create
+from keystead.admin.backup import (
+    advice,
+    automatic_status,
+    continuous,
+    continuous_files,
+    continuous_units,
+    create,
+    notices,
+    reverted_setup,
+)
 from keystead.admin.backup import recovery_keys as keys_file
 from keystead.admin.backup.recovery_keys import WriterKeys
+from keystead.admin.backup.replay import ReplayOptions
 from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
 from keystead.core.domain.backup_secrets import list_recovery_members
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError
@@ -56,21 +66,28 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     has_units = continuous_units.check_whether_systemd_runs_services(data)
     continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
     _require_running_coordinator(data)
-    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
+    newer = reverted_setup.check_for_revert(data, target)
+    keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    policy = continuous_files.read_policy(data) or BackupPolicy("", ())
     identity = keys_file.load_or_create_recovery_key(options.recovery_key, data, Path(options.target))
-    keys = keys_file.add_recipient(former, identity)
-    if options.root_secrets is not None:
-        keys = replace(keys, root_secrets=options.root_secrets)
-    switch = continuous.start_shipping(data, options.target, continuous.read_s3_settings(options.s3_settings))
-    if not switch.is_shipping:
+    if newer is not None:
+        keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, identity)
+    keys, policy = _apply_options(options, keys_file.add_recipient(keys, identity), policy)
+    has_ended = newer is not None and newer.end is not None
+    if has_ended:
+        reverted_setup.record_abandoned_streams(data, target, identity)
+    if newer is not None:  # the coordinator may take a backup as soon as the host is no longer behind
+        _store_keys(data, keys)
+        continuous_files.write_policy(data, _update_policy(policy, keys))
+    choices = notices.build_choices(options.target, keys, policy)
+    if not continuous.start_shipping(data, choices, target.s3, replaces_key=has_ended).is_shipping:
         return continuous.report_idle_coordinator(data)
     if has_units:
         continuous_units.enable_backup_writer()
-    _store_keys(data, former, keys)
-    policy = continuous_files.read_policy(data) or BackupPolicy("", ())
-    policy = replace(policy, keep=options.keep or policy.keep)
-    if options.keep_days is not None:
-        policy = replace(policy, keep_days=options.keep_days)
+    _store_keys(data, keys)
+    if newer is not None:
+        reverted_setup.describe_differences(data, newer.choices, choices)
     warn_about_recovery_key(data, options.recovery_key, keys)
     entry = _order_backup(data, _update_policy(policy, keys))
     _print_result(data, entry, as_json=as_json)
@@ -78,10 +95,19 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
+def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
+    if options.root_secrets is not None:
+        keys = replace(keys, root_secrets=options.root_secrets)
+    if options.keep_days is not None:
+        policy = replace(policy, keep_days=options.keep_days)
+    return keys, replace(policy, keep=options.keep or policy.keep)
+
+
 def take_backup_now(data: Path, *, as_json: bool) -> int:
     """Have the coordinator take a full backup, and wait for it; raises OperatorError."""
     policy = require_policy(data)
     _require_running_coordinator(data)
+    notices.require_current_settings(data)
     _print_result(data, _order_backup(data, policy), as_json=as_json)
     return ExitStatus.DONE
 
@@ -94,6 +120,7 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
     policy = require_policy(data)
     settings = _require_settings(data)
     _require_running_coordinator(data)
+    notices.require_current_settings(data)
     former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     # The policy is written last, so it still lists a recipient whose removal was interrupted.
     known = {*former.fingerprints, *policy.recipients}
@@ -108,15 +135,18 @@ def change_recipients(data: Path, new_key: Path | None, removed: list[str] | Non
     if not keys.recipients:
         replacement = format_command("backup", "recipient", "replace", "--recovery-key", "new.key", data=data)
         raise ForbiddenError("backups need at least one recipient", f"replace it instead: {replacement}")
-    _store_keys(data, former, keys)
+    _store_keys(data, keys)
     if new_key is not None:
         warn_about_recovery_key(data, new_key, keys)
     is_removing = bool(known - set(keys.fingerprints))
+    choices = notices.build_choices(settings.target, keys, policy)
     if is_removing:
         # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
-        if not continuous.start_shipping(data, settings.target, settings.s3, replaces_key=True).is_shipping:
+        if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
             return continuous.report_idle_coordinator(data)
         policy = replace(policy, drilled=())
+    else:
+        notices.record_choices(data, settings, settings, choices)
     _print_result(data, _order_backup(data, _update_policy(policy, keys)), as_json=as_json)
     if is_removing:
         drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
@@ -188,8 +218,9 @@ def _require_running_coordinator(data: Path) -> None:
         ) from None
 
 
-def _store_keys(data: Path, former: WriterKeys, keys: WriterKeys) -> None:
+def _store_keys(data: Path, keys: WriterKeys) -> None:
     """Record the changed recipients in the audit trail, and only then change them."""
+    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     changes = {
         **{name: "add-recipient" for name in keys.fingerprints if name not in former.fingerprints},
         **{name: "remove-recipient" for name in former.fingerprints if name not in keys.fingerprints},

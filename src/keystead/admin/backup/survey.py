@@ -13,11 +13,18 @@ from keystead.admin.backup.encrypted_file import Description, OpenedHeader
 from keystead.admin.backup.progress import show_progress
 from keystead.admin.backup.replay import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.bootstrap.runtime.continuous_backup import open_target
+from keystead.core.backup_notices import derive_notice_key
 from keystead.core.backup_segments import derive_stream_id
 from keystead.errors import Refusal
 from keystead.primitives import age
 from keystead.services.coordinator.continuous_backup import full_files
-from keystead.services.coordinator.continuous_backup.targets import BackupTarget, SegmentStore, StoredSegment
+from keystead.services.coordinator.continuous_backup.notices import read_latest_notice
+from keystead.services.coordinator.continuous_backup.targets import (
+    BackupTarget,
+    SegmentStore,
+    StoredSegment,
+    parse_segment_number,
+)
 
 _STREAM_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
 
@@ -88,6 +95,21 @@ class Survey(msgspec.Struct, frozen=True):
     """The one that reaches furthest is first."""
     rejected: dict[str, str]
     """Why each other file that is named like a backup cannot be used, by path."""
+    predecessors: dict[str, dict[str, int]]
+    """The streams that each directory claims to follow, whether or not the key opens it. This is not authentic."""
+    last_numbers: dict[str, int]
+    """The highest number of any file in each directory that is named like a segment."""
+
+    def find_followers(self, stream_id: str, last_number: int = 0) -> list[str]:
+        """Return the directories of hosts that took over from a stream at this segment or later."""
+        return [name for name, known in self.predecessors.items() if known.get(stream_id, -1) >= last_number]
+
+    def find_unreadable_successors(self, stream: Stream) -> list[str]:
+        """Return the directories that the key does not open, and that may have later changes than this stream."""
+        reached = 0 if stream.last_segment is None else stream.last_segment.link.number
+        known = stream.backups[0].opened.description.predecessors
+        resumed = [name for name, number in known.items() if self.last_numbers.get(name, 0) > number]
+        return sorted({*self.find_followers(stream.id, reached), *resumed} - {one.id for one in self.streams})
 
 
 def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
@@ -98,10 +120,14 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     files = [("", Path(source.target).resolve().name)] if is_file else _list_files(open_directory)
     found: dict[tuple[str, str, int], list[FoundBackup]] = {}
     rejected = {}
+    predecessors: dict[str, dict[str, int]] = {}
     for stream_id, name in show_progress(files, "found {} backups".format):
         directory = open_directory(stream_id)
+        header = directory.read(name, age.MAX_HEADER_BYTES) or b""
+        if stream_id:
+            predecessors.setdefault(stream_id, {}).update(encrypted_file.read_claimed_predecessors(header))
         try:
-            opened = encrypted_file.open_header(directory.read(name, age.MAX_HEADER_BYTES) or b"", identity)
+            opened = encrypted_file.open_header(header, identity)
         except Refusal as refusal:
             rejected[f"{stream_id}/{name}".lstrip("/")] = str(refusal)
             continue
@@ -114,7 +140,12 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     streams = [
         _read_stream(open_directory(stream_id), stream_id, backups) for (stream_id, *_), backups in found.items()
     ]
-    return Survey(sorted(streams, key=lambda stream: stream.rank, reverse=True), rejected)
+    streams.sort(key=lambda stream: stream.rank, reverse=True)
+    last_numbers = {stream.id: stream.last_number for stream in streams}
+    for stream_id in predecessors.keys() - last_numbers.keys():
+        numbers = map(parse_segment_number, open_directory(stream_id).list_names(""))
+        last_numbers[stream_id] = max(filter(None, numbers), default=0)
+    return Survey(streams, rejected, predecessors, last_numbers)
 
 
 def _list_files(open_directory: Callable[[str], BackupTarget]) -> Iterator[tuple[str, str]]:
@@ -135,7 +166,8 @@ def _read_stream(directory: BackupTarget, stream_id: str, backups: list[FoundBac
     store = SegmentStore(directory, start.stream_key)
     try:
         numbers = store.list_numbers(0)
-        is_continued = directory.exists(full_files.CONTINUED_FILE)
+        notice = read_latest_notice(directory, derive_notice_key(start.stream_key))
+        is_continued = notice is not None and notice.end is not None
         return Stream(stream_id, backups, store.read_newest(numbers), is_continued, max(numbers, default=0))
     except FileNotFoundError:  # the backup was moved out of its directory
         return Stream(stream_id, backups, None, is_continued=False)

@@ -95,10 +95,8 @@ async def check_for_lost_changes(database: Database, data: Path) -> list[Problem
 
 
 async def _suggest_alternative_to_recovery(data: Path, database: Database) -> str | None:
-    """Return what to do instead of a recovery that would be refused; None if it would not be refused."""
-    plan = await recovery_safeguards.build_plan(data, database)
-    obstacle = recovery_safeguards.find_obstacle(plan, data)
-    return None if obstacle is None else f"{obstacle.what}; {obstacle.next_step}"
+    """Return what to do instead of a recovery; None if a recovery is the best step."""
+    return recovery_safeguards.suggest_alternative(await recovery_safeguards.build_plan(data, database), data)
 
 
 def print_lost_changes(data: Path, *, as_json: bool) -> int:
@@ -137,11 +135,16 @@ def recover_lost_changes(data: Path, copy: Path | None, save_in: Path | None, *,
     else:
         print_lines(f"changes recovered: {recovered}")
     if remaining is not None:
+        step = recovery_safeguards.suggest_alternative(plan, data)
+        step = step or f"list the keys with {format_command('repository', 'losses', data=data)}"
         raise OperatorError(
             f"{remaining.changes} of the changes cannot be recovered, because their keys were modified afterwards "
             "or because earlier changes are missing too",
-            f"list the keys with {format_command('repository', 'losses', data=data)}, and see {LOST_CHANGES_DOCS_PATH}",
+            f"{step}, and see {LOST_CHANGES_DOCS_PATH}",
         )
+    if recovered:
+        # A continuous backup does not continue the full backups that were taken in the lost period.
+        print_message(f"next: take a full backup: {format_backup_command(data)}")
     if keys := _run_on_database(data, rolled_back_keys.list_keys):
         problem = _describe_rolled_back_keys(keys, data)
         print_message(problem.what, f"next: {problem.next_step}")
@@ -185,8 +188,6 @@ def _save_database_and_recover(data: Path, copy: Path | None, directory: Path) -
     recovered = _run_on_database(data, recover)
     if recovered:
         print_message(f"the replaced records are kept in {saved}: delete that file once you have checked the keys")
-        # A continuous backup does not continue the full backups that were taken in the lost period.
-        print_message(f"next: take a full backup: {format_backup_command(data)}")
     else:
         saved.unlink()
     if outdated:

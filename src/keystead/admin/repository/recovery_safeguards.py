@@ -5,7 +5,7 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.backup.continuous_files import read_policy, read_state_file
+from keystead.admin.backup.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.admin.backup.create import copy_repository, list_held_domain_keys
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.status.next_steps import Problem
@@ -42,18 +42,39 @@ def find_obstacle(plan: RecoveryPlan, data: Path) -> Problem | None:
     )
 
 
+def suggest_alternative(plan: RecoveryPlan, data: Path) -> str | None:
+    """Return what to do instead of a recovery that would be refused, or that would restore less than a backup."""
+    if obstacle := find_obstacle(plan, data):
+        return f"{obstacle.what}; {obstacle.next_step}"
+    if plan.is_complete or not _has_backup_target(data):
+        return None
+    return f"a recovery cannot put all of them back; {_suggest_restore(data)}"
+
+
+def _has_backup_target(data: Path) -> bool:
+    try:
+        return read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings) is not None
+    except PermissionError:
+        return True  # the advice is then to ask again as root
+
+
 def _suggest_restore(data: Path) -> str:
     try:
         settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
         is_automatic = read_policy(data) is not None
+        newer = read_newer_notice(data)
     except PermissionError:
         return "run this command as root to see how to restore them"
     if settings is None:
         return "start all hosts and recover on one that has these domain keys, or restore the newest full backup"
-    words = ["restore", "BACKUP", "--changes-from", settings.target]
+    target = settings.target
+    if newer is not None:
+        target = newer.choices.target
+        is_automatic = is_automatic or bool(newer.choices.recipients)
+    words = ["restore", "BACKUP", "--changes-from", target]
     if is_automatic:
-        words = ["restore", "--from", settings.target, "--recovery-key", "recovery.key"]
-    if settings.s3 is not None:
+        words = ["restore", "--from", target, "--recovery-key", "recovery.key"]
+    if "://" in target:
         words += ["--s3-settings", "FILE"]
     place = "in a new directory"
     destination = Path(f"{data.resolve()}-restored")

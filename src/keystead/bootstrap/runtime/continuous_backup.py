@@ -49,6 +49,7 @@ def build_continuous_backup(
     context = JournalShipperDependencies(
         database=database,
         disk=HostDisk(directory),
+        open_stream=open_stream,
         origin=identify_origin(directory.parent),
         host=host,
         is_member=is_member,
@@ -70,7 +71,7 @@ def build_continuous_backup(
         return JournalShipper(settings, store, files, context)
 
     def open_store(settings: BackupSettings) -> FullBackupStore:
-        return FullBackupStore(cache(partial(open_target, settings.target, settings.s3)))
+        return FullBackupStore(cache(partial(open_stream, settings)))
 
     exchange = directory / full_files.DIRECTORY
     writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)
@@ -86,6 +87,11 @@ def open_segment_store(
     Does not connect yet. Raises OperatorError.
     """
     return SegmentStore(open_target(target, s3, derive_stream_id(stream_key), max_s3_attempts), stream_key)
+
+
+def open_stream(settings: BackupSettings, stream_id: str) -> BackupTarget:
+    """Return one stream's directory in the target of these settings; raises OperatorError."""
+    return open_target(settings.target, settings.s3, stream_id)
 
 
 def open_target(

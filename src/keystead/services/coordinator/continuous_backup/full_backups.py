@@ -83,6 +83,8 @@ class FullBackups:
 
     async def run_round(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         """Do whatever is due; raises KeysteadError or OSError."""
+        if shipper.is_behind:
+            return  # the recipients, the choice of root secrets or the retention may be outdated
         # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
         chain = shipper.chain
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
@@ -147,9 +149,6 @@ class FullBackups:
         entry = replace(report.entry, order=policy.order, is_on_host=is_on_host)
         await run_in_thread(store.upload, entry, self._writer.locate_ciphertext(backup_id))
         last = next(reversed(catalog.entries), None)
-        if last is not None and last.stream_id != stream_id:
-            with suppress(FileNotFoundError):
-                await run_in_thread(store.mark_as_continued, last.stream_id)
         is_ordered = policy.order != ("" if last is None else last.order)
         await self._record(entry, report.record, permits_drop=is_ordered or not is_on_host)
         await self._save(replace(catalog, entries=(*catalog.entries, entry), failure="", failed_order=""))

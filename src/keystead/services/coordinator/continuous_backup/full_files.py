@@ -24,8 +24,6 @@ CLOSED_KEYS_SUFFIX: Final = ".closed"
 
 NAME_PREFIX: Final = "full-"
 NAME_PATTERN: Final = re.compile(r"full-[0-9]{16}-[0-9]{6}\.age")
-CONTINUED_FILE: Final = "continued"
-"""An empty file in a stream's directory in the target. It says that the host has switched to another stream."""
 
 
 class WriterRequest(msgspec.Struct, frozen=True):

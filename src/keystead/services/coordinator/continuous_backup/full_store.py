@@ -1,7 +1,6 @@
 """Stores encrypted full backups in the target, reads them back, and deletes expired files."""
 
 import hashlib
-import io
 from collections.abc import Callable, Sequence
 from itertools import count
 from pathlib import Path
@@ -54,12 +53,6 @@ class FullBackupStore:
                 break
         return digest.hexdigest() == entry.sha256
 
-    def mark_as_continued(self, stream_id: str) -> None:
-        """Tell a restore from this stream that later changes are in another one."""
-        target = self._open_stream(stream_id)
-        if not target.exists(full_files.CONTINUED_FILE):
-            target.upload(full_files.CONTINUED_FILE, io.BytesIO())
-
     def delete(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> None:
         """Delete a backup, and the segments of its stream that no retained backup needs."""
         target = self._open_stream(expired.stream_id)
@@ -69,5 +62,3 @@ class FullBackupStore:
             number = parse_segment_number(name)
             if number is not None and (not needed or number < min(needed)):
                 target.remove(name)
-        if not needed:
-            target.remove(full_files.CONTINUED_FILE)

@@ -5,7 +5,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import Final, TypeVar
 
 import msgspec
@@ -21,18 +21,24 @@ from keystead.core.backup_segments import (
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, KeysteadError
+from keystead.persistence import lost_changes
 from keystead.persistence.database import Database
 from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE
 from keystead.persistence.journal import SqlJournal, contains_checkpoint
-from keystead.persistence.lost_changes import JournalComparisonOutcome, compare_with_journal_copy, summarize_losses
 from keystead.persistence.sealed_file import parse_header
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.gaps import GapFinder
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
+from keystead.services.coordinator.continuous_backup.notices import NoticeKeeper
 from keystead.services.coordinator.continuous_backup.origin import Origin
 from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings, FullBackupRecord
-from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
+from keystead.services.coordinator.continuous_backup.targets import (
+    BackupTarget,
+    SegmentStore,
+    StoredSegment,
+    format_segment_name,
+)
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
 T = TypeVar("T")
@@ -50,6 +56,8 @@ class JournalShipperDependencies(msgspec.Struct, frozen=True, kw_only=True):
     database: Database
     disk: Disk
     """The coordinator's directory."""
+    open_stream: Callable[[BackupSettings, str], BackupTarget]
+    """Returns the directory in the target for a stream's ID."""
     origin: Origin
     host: str
     is_member: Callable[[], Awaitable[bool]]
@@ -71,6 +79,8 @@ class JournalShipper:
         self._context = context
         self._report = context.report
         self._journal = SqlJournal(context.database)
+        self._reporter = f"the backup target of {context.host}"
+        self._notices = NoticeKeeper(settings.place, cache(partial(context.open_stream, settings)), context.disk)
         stream_id = derive_stream_id(settings.stream_key)
         self._progress = BackupProgress(stream_id, NULL_SEGMENT_REFERENCE, settings.written, settings.written)
         stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
@@ -85,7 +95,8 @@ class JournalShipper:
         self.needs_full_backup = False
         """Whether the last full backup plus the target can no longer restore the current state."""
         self.was_rolled_back = False
-        """Whether the target has shown a rollback of this host's users or domain since the last full backup."""
+        """Whether the target has shown a rollback of this host's users, domain or backup settings that still stands."""
+        self._has_older_files = False
         self._is_synchronized = False
         self._has_reported_loss = False
         self._rollback_found = False
@@ -99,6 +110,11 @@ class JournalShipper:
     def chain(self) -> SegmentChain | None:
         """The chain that the next segment continues; None if it starts a new one."""
         return None if self._last is None else self._last.segment.chain
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a revert has undone a change of the target, the recipients or the options."""
+        return self._notices.read_newer_notice() is not None
 
     @property
     def starting_point(self) -> state_files.RestoreStartingPoint:
@@ -115,6 +131,7 @@ class JournalShipper:
             raise ForbiddenError(self._copied_from.describe_copy(), "see keystead status")
         was_synchronized, self._is_synchronized = self._is_synchronized, False
         if not was_synchronized or not await self._is_chain_intact():
+            await self._require_open_stream()
             await self._synchronize()
         segment = await self._build_segment()
         if segment is None:
@@ -158,9 +175,10 @@ class JournalShipper:
         """
         record = self._read_full_backup_record()
         chain = self.chain
-        self.was_rolled_back = self._rollback_found or (
+        self._has_older_files = self._rollback_found or (
             chain is not None and chain.follows_rollback and (record is None or record.is_older_than(chain))
         )
+        self.was_rolled_back = self._has_older_files or self.is_behind
         self.needs_full_backup = (
             record is None or self.was_rolled_back or not await self._is_full_backup_still_usable(record, chain)
         )
@@ -189,6 +207,29 @@ class JournalShipper:
         is_pruned = position < max(await self._journal.read_oldest_position(), 1)
         return is_pruned or await contains_checkpoint(self._context.database, record.checkpoint)
 
+    async def _require_open_stream(self) -> None:
+        """Raise ChangesStopped if this host had left the stream before it was reverted.
+
+        Further segments would be readable with a removed recovery key, and missing from a restore with the new one.
+        """
+        notice = await run_in_thread(self._notices.compare_with_target)
+        if notice is None or notice.end is None:
+            return
+        if await self._context.is_member():
+            await self._report_later_changes(notice.end)
+        raise ChangesStopped("this host has gone back in time, and its backups had moved on: see keystead status")
+
+    async def _report_later_changes(self, end: Checkpoint) -> None:
+        database, now = self._context.database, self._context.clock.now()
+        is_lost = await lost_changes.report_unknown_changes(database, end, self._reporter, now)
+        if is_lost and not self._has_reported_loss:
+            # The changes before the end are known, so their keys can be blocked.
+            newest = await run_in_thread(self._store.read_newest, await run_in_thread(self._store.list_numbers, 0))
+            if newest is not None:
+                evidence = _BackedUpJournal(self._store, newest)
+                await lost_changes.compare_with_journal_copy(database, evidence, self._reporter)
+            self._has_reported_loss = True
+
     async def _synchronize(self) -> None:
         """Find the last segment in the backup, and decide whether to append to it or start a new chain."""
         if self._has_reported_loss:
@@ -207,7 +248,7 @@ class JournalShipper:
                 self._rollback_found = True
                 self._report("host_rolled_back", backup_time=newest.segment.time)
         has_gap = newest is None or newest.segment.chain == self._broken_chain
-        if has_gap and self.was_rolled_back:
+        if has_gap and self._has_older_files:
             self._rollback_found = True  # the new chain must go on reporting it
         is_continued = is_continued and not has_gap and not self._rollback_found
         if newest is not None and is_continued:
@@ -254,17 +295,15 @@ class JournalShipper:
             return True
         if await self._context.is_member():
             evidence = _BackedUpJournal(self._store, newest)
-            comparison = await compare_with_journal_copy(
-                database, evidence, f"the backup target of {self._context.host}"
-            )
-            self._has_reported_loss = comparison.verdict is JournalComparisonOutcome.ROLLED_BACK
+            comparison = await lost_changes.compare_with_journal_copy(database, evidence, self._reporter)
+            self._has_reported_loss = comparison.verdict is lost_changes.JournalComparisonOutcome.ROLLED_BACK
         # Do not start a new chain while a loss is unresolved. It would hide this chain, which may be the only evidence
         # of the loss if the host is rolled back again.
         await self._require_no_lost_changes()
         return False
 
     async def _require_no_lost_changes(self) -> None:
-        if await summarize_losses(self._context.database) is not None:
+        if await lost_changes.summarize_losses(self._context.database) is not None:
             raise ChangesStopped(
                 "the backup is paused because committed changes are missing from the database: "
                 "run keystead repository losses"
@@ -369,6 +408,7 @@ class JournalShipper:
         return has_changes or abs(segment.time - self._last.segment.time) >= HEARTBEAT_INTERVAL_MS
 
     async def _write(self, segment: Segment) -> None:
+        await self._require_open_stream()  # a snapshot with memory resumes without a restart
         nonce = self._context.randomness.generate_bytes(NONCE_BYTES)
         self._last = await run_in_thread(self._store.write, self._next_number, segment, nonce)
         self._next_number += 1

@@ -6,7 +6,8 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentChain, SegmentReference
+from keystead.core.backup_notices import Place, derive_notice_key
+from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentChain, SegmentReference, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
@@ -23,7 +24,10 @@ PROGRESS_FILE: Final = "continuous-backup.progress"
 LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
 FAILURE_FILE: Final = "continuous-backup.failure"
 REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
-HOST_ONLY_FILES: Final = frozenset({SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE, FAILURE_FILE})
+OWN_NOTICES_FILE: Final = "continuous-backup.notices"
+NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
+NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
+HOST_ONLY_FILES: Final = NOTICE_FILES | {SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE, FAILURE_FILE}
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
 
@@ -57,6 +61,11 @@ class BackupSettings:
     """
     origin: Origin | None = None
     """The only data directory that may use these settings; None in the settings of version 0.4."""
+
+    @property
+    def place(self) -> Place:
+        """The host's directory in the target."""
+        return Place(self.target, derive_stream_id(self.stream_key), derive_notice_key(self.stream_key))
 
 
 class BackupProgress(msgspec.Struct, frozen=True):
