@@ -200,10 +200,11 @@ def is_development_data_directory(data: Path) -> bool:
 
     Returns False if the endpoint file is unreadable: under a service manager, the services' Unix users cannot read it.
     """
-    return (
-        os.access(data / RUN_DIRECTORY / _ENDPOINT_FILE, os.R_OK)
-        and read_endpoint_file(data).isolation == SHARED_USER_ISOLATION
-    )
+    # os.access would answer for root while root acts as a service's user.
+    try:
+        return read_endpoint_file(data).isolation == SHARED_USER_ISOLATION
+    except (OSError, NotFoundError):
+        return False
 
 
 def suggest_new_access_key(data: Path) -> str:
