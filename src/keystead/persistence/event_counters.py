@@ -25,7 +25,7 @@ COUNTER_SCHEMA: Final = """
         account INTEGER, key INTEGER, arn TEXT, events INTEGER, PRIMARY KEY (account, key)
     ) WITHOUT ROWID;
 """
-MAX_COUNTERS_PER_QUERY: Final = 120_000
+MAX_COUNTERS_PER_QUERY: Final = 60_000
 """The counters that a query may read for its periods, and again for its keys, at all modules of a host together.
 
 One thread serves all accounts, so an account that uses its whole request quota must leave most of the time to others.
