@@ -1,14 +1,24 @@
 """A real service in which the row of one key was replaced by an older one."""
 
+import json
+import os
 import re
 from urllib.request import urlopen
 
+import psutil
 import pytest
 
 from keystead.core.protocols.coordination import RotationAction
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
-from tests.acceptance.service import count_records_under, modify_repository, query_repository, running_keystead
+from tests.acceptance.service import (
+    count_records_under,
+    modify_repository,
+    query_repository,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.acceptance.service_processes import find_free_port
 from tests.acceptance.test_lost_changes import run_command
 from tests.alerts import list_triggering_metrics
@@ -51,3 +61,44 @@ def test_the_key_raises_the_alert_and_stays_blocked_while_it_is_rewrapped(tmp_pa
         assert run_command(data, "accept-loss", "--yes")["accepted"]["rolled_back_keys"] == [key]
         assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
         wait_until(lambda: not is_alert_firing(port))
+
+
+@pytest.mark.real_processes("module")
+def test_every_command_shows_the_block_and_the_advised_commands_end_it(tmp_path, monkeypatch):
+    data = tmp_path / "data"
+
+    def run(*words):
+        return run_keystead_command(*words, "--data", str(data))
+
+    def list_states():
+        return {entry["id"]: entry["state"] for entry in json.loads(run("key", "list", "--json").stdout)}
+
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with running_keystead(data) as service:
+        kms = service.create_client()
+        key, other = (kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
+        (old_row,) = query_repository(data, "SELECT head, head_hash, key_id FROM keys WHERE key_id = ?", key)
+        kms.disable_key(KeyId=key)
+    modify_repository(data, ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", old_row))
+
+    with running_keystead(data):
+        wait_until(lambda: list_states() == {key: "RolledBack", other: "Enabled"})
+        assert "the database has lost changes" in run("key", "list").stderr
+        assert "the database has lost changes" in run("key", "show", key).stderr
+        status = run("status")
+        assert status.returncode == ExitStatus.UNREACHABLE
+        assert "keys can be used, except for 1 that a rollback has blocked" in status.stdout
+        recovery = run("repository", "recover")
+        assert recovery.returncode == ExitStatus.FAILED
+        assert "accept-loss" in recovery.stderr
+
+        processes = re.findall(r"kill (\d+)  # module-\d", run("repository", "accept-loss", "--yes").stderr)
+        assert len(processes) == 2
+        for process in map(psutil.Process, map(int, processes)):
+            process.terminate()
+            wait_until(lambda process=process: not process.is_running())
+            wait_until(lambda: "2 of them live" in run("status").stdout)
+        wait_until(lambda: run("key", "show", key).returncode == ExitStatus.DONE)
+        assert list_states() == {key: "Enabled", other: "Enabled"}

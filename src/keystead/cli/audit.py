@@ -59,7 +59,7 @@ def show(  # noqa: PLR0913, options of a command
 ) -> None:
     """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events.
 
-    A change shows NotStored: if the database refused it, and MaybeStored: if storing it was not confirmed.
+    A change of a key shows NotStored: if the database refused it, and MaybeStored: if storing it was not confirmed.
     """
     from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
 

@@ -299,6 +299,16 @@ def is_listening(address: str) -> bool:
         return probe.connect_ex(str(parse_socket_path(address))) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
 
 
+def find_listening_process(address: str) -> int | None:
+    """Return the ID of the process that listens at an address; None if there is none that this process can see."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
+        if probe.connect_ex(str(parse_socket_path(address))):
+            return None
+        credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
+    return PeerCredentials(*_PEER_CREDENTIALS_STRUCT.unpack(credentials)).pid or None
+
+
 def make_worker_address(address: str, number: int) -> str:
     """Return the address of worker process ``number``. The first worker uses the configured address unchanged."""
     return address if number == 1 else f"{address}-{number}"

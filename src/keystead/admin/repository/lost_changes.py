@@ -15,6 +15,7 @@ import msgspec
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.repository import recovery_safeguards
+from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
@@ -56,9 +57,10 @@ class LossReport(msgspec.Struct, frozen=True):
 
 def _describe_rolled_back_keys(keys: Sequence[KeyId], data: Path) -> Problem:
     others = f" and {len(keys) - 1} more" if keys[1:] else ""
+    subject, pronoun = ("These keys", "their") if others else ("This key", "its")
     return Problem(
-        f"the rows of key {keys[0]}{others} were rolled back or deleted. These keys cannot be used",
-        "put their newest rows back, or give up their later changes with "
+        f"the rows of key {keys[0]}{others} were rolled back or deleted. {subject} cannot be used",
+        f"put {pronoun} newest rows back, or give up {pronoun} later changes with "
         f"{format_command('repository', 'accept-loss', data=data)}; see {LOST_CHANGES_DOCS_PATH}",
     )
 
@@ -147,7 +149,7 @@ def recover_lost_changes(data: Path, copy: Path | None, save_in: Path | None, *,
         print_message(f"next: take a full backup: {format_backup_command(data)}")
     if keys := _run_on_database(data, rolled_back_keys.list_keys):
         problem = _describe_rolled_back_keys(keys, data)
-        print_message(problem.what, f"next: {problem.next_step}")
+        raise OperatorError(f"{problem.what}, and this command cannot repair that", problem.next_step)
     return ExitStatus.DONE
 
 
@@ -193,7 +195,8 @@ def _save_database_and_recover(data: Path, copy: Path | None, directory: Path) -
     if outdated:
         print_message(
             f"next: restart the security modules one at a time. Until then, they may reject {len(outdated)} of the "
-            "recovered keys, which clients kept using after the loss"
+            "recovered keys, which clients kept using after the loss",
+            *describe_module_restarts(data),
         )
     return recovered
 
@@ -229,8 +232,9 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     else:
         print_lines(f"the loss is accepted; the database is in epoch {epoch}")
     print_message(
-        "next: restart the security modules one at a time, because they reject records older than those they have "
-        "seen. Then repeat the lost changes, especially those that revoked access",
+        "next: restart the security modules one at a time, because they reject records older than those they have seen",
+        *describe_module_restarts(data),
+        "next: repeat the lost changes, especially those that revoked access",
         f"next: take a full backup: {format_backup_command(data)}",
     )
     return ExitStatus.DONE

@@ -41,9 +41,11 @@ from keystead.host.endpoint import (
 )
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
+from keystead.identifiers import KeyId
 from keystead.output import manual
 from keystead.output.formatting import create_console, create_table, format_command, format_time
-from keystead.persistence import emergency_switch
+from keystead.persistence import emergency_switch, lost_changes, rolled_back_keys
+from keystead.persistence.database import Database
 from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.kmip_index import list_objects_pending_deletion
@@ -122,6 +124,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The encryption that the operator has declared, and that the host cannot see."""
     journal: journal_reach.JournalReport | None = None
     """None if no change has been recorded, or if the database does not respond."""
+    usable_except: list[str] = []
+    """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -155,10 +159,11 @@ async def _collect_status(data: Path) -> StatusReport:
         keys, key_problems, backup, backup_warnings = await _read_key_status(data, backup_command)
         async with open_database_context(repository) as database:
             journal = await journal_reach.read_journal_reach(database, HostClock().now())
+            blocked = await _list_rolled_back_keys(database)
         database_problems = []
     except RepositoryError as error:
         keys, key_problems, backup, backup_warnings = None, [], None, []
-        journal = None
+        journal, blocked = None, []
         is_unnoticed = (
             is_postgresql_url(repository)
             and components.get("repository")
@@ -172,10 +177,11 @@ async def _collect_status(data: Path) -> StatusReport:
     automatic, automatic_problems, automatic_warnings = automatic_status.check_automatic_backups(
         Path.cwd(), continuous_backup
     )
+    is_serving = bool(components) and all(works for name, works in components.items() if name != "primary")
+    are_others_usable = is_serving and blocked and len(key_problems) == 1
     return StatusReport(
-        healthy=bool(components)
-        and all(works for name, works in components.items() if name != "primary")
-        and not key_problems,
+        healthy=is_serving and not key_problems,
+        usable_except=list(blocked) if are_others_usable else [],
         endpoint=endpoint.url,
         region=endpoint.region,
         further_regions=list(data_directory.DataDirectory(Path()).list_additional_regions()),
@@ -277,6 +283,12 @@ async def _read_key_status(
         backup, backup_warnings = await full_status.check_last_backup(database, state, backup_command)
     key_problems = [*losses, *(Problem(*description) for description in report_unreadable_keys(homes, state))]
     return count, key_problems, backup, backup_warnings
+
+
+async def _list_rolled_back_keys(database: Database) -> list[KeyId]:
+    """Return the single keys that are blocked; none if the whole database has lost changes too."""
+    keys = await rolled_back_keys.list_keys(database)
+    return keys if keys and await lost_changes.summarize_losses(database) is None else []
 
 
 async def _query_other_hosts() -> list[HostReport]:
@@ -559,10 +571,16 @@ def _build_module_report(module: ModuleStatus, domain: DomainStatus) -> ModuleRe
     return ModuleReport(module.name, module.module.hex(), state, module.version, module.trouble)
 
 
+def _describe_service(report: StatusReport) -> str:
+    usable = "emergency mode: keys can only decrypt and verify" if report.emergency_mode_until else "keys can be used"
+    if report.usable_except:
+        return f"{usable}, except for {len(report.usable_except)} that a rollback has blocked"
+    return usable if report.healthy else "keys cannot be used"
+
+
 def _print_status(report: StatusReport, data: Path) -> None:
     console = create_console()
-    usable = "emergency mode: keys can only decrypt and verify" if report.emergency_mode_until else "keys can be used"
-    console.print(f"service    {usable if report.healthy else 'keys cannot be used'}")
+    console.print(f"service    {_describe_service(report)}")
     console.print(f"endpoint   {report.endpoint} ({report.region})")
     if report.identity:
         console.print(f"identity   {report.identity}")
