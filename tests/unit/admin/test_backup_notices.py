@@ -84,6 +84,13 @@ def test_a_host_that_had_replaced_its_key_stops_until_the_loss_is_accepted(host)
     assert "keystead backup setup" in read_advice(host)[0]
     assert reverted_setup.check_for_revert(host.data, target).choices.recipients == ("new",)
 
+    host.settings = dataclasses.replace(host.settings, stream_key=b"3" * 32)
+    (host.target / host.settings.place.stream_id).mkdir()
+    host.stop()
+    host.start()
+    host.ship_each("c")
+    assert host.shipper.is_behind, "no full backup may be taken before setup has finished"
+
 
 @pytest.mark.usefixtures("snapshot")
 def test_the_advice_names_the_latest_target_and_so_does_a_restore_from_the_first(host):

@@ -76,8 +76,8 @@ def read_own_notices(data: Path) -> OwnNotices:
 
 def read_newer_notice(data: Path) -> Notice | None:
     """Return the notice with which the coordinator found this host to be behind, if it still is; raises OSError."""
-    notice = read_state_file(data, state_files.NEWER_NOTICE_FILE, Notice)
-    return notice if notice is not None and read_own_notices(data).is_behind(notice) else None
+    newer = read_state_file(data, state_files.NEWER_NOTICE_FILE, state_files.NewerNotice)
+    return newer.notice if newer is not None and read_own_notices(data).is_behind(newer.notice) else None
 
 
 def read_failure_reason(data: Path) -> str | None:

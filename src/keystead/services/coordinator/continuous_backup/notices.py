@@ -12,6 +12,7 @@ from keystead.core.ports import Disk
 from keystead.errors import FormatError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.state_files import NewerNotice
 from keystead.services.coordinator.continuous_backup.targets import BackupTarget
 
 _NAME_PATTERN: Final = re.compile(r"settings-[0-9]{16}-[0-9a-f]{16}")
@@ -52,17 +53,17 @@ class NoticeKeeper:
         self._open_stream = open_stream
         self._disk = disk
 
-    def read_newer_notice(self) -> Notice | None:
+    def read_newer_notice(self) -> NewerNotice | None:
         """Return the notice that has shown this host to be behind, until operators have set up backups again."""
         with suppress(FormatError):
             content = self._disk.read(state_files.NEWER_NOTICE_FILE) or b""
-            notice = state_files.decode_state_file(state_files.NEWER_NOTICE_FILE, content, Notice)
-            if self._read_own_notices().is_behind(notice):
-                return notice
+            newer = state_files.decode_state_file(state_files.NEWER_NOTICE_FILE, content, NewerNotice)
+            if self._read_own_notices().is_behind(newer.notice):
+                return newer
         return None
 
     def compare_with_target(self) -> Notice | None:
-        """Replace lost notices, and return a newer one if there is any; raises OSError, PeerUnavailable."""
+        """Replace lost notices, and return a newer one of this stream, if any; raises OSError, PeerUnavailable."""
         own = self._read_own_notices()
         for notice in own.sealed:
             if notice.place.target == self._place.target:
@@ -70,9 +71,13 @@ class NoticeKeeper:
                     store_notice(self._open_stream(notice.place.stream_id), notice)
         latest = read_latest_notice(self._open_stream(self._place.stream_id), self._place.notice_key, own.revision)
         # Read the file again, because a command may have written this very notice in the meantime.
-        if latest is not None and self._read_own_notices().is_behind(latest) and latest != self.read_newer_notice():
-            self._disk.write(state_files.NEWER_NOTICE_FILE, msgspec.json.encode(latest))
-        return self.read_newer_notice()
+        if latest is not None and self._read_own_notices().is_behind(latest):
+            found = NewerNotice(self._place.stream_id, latest)
+            if found != self.read_newer_notice():
+                self._disk.write(state_files.NEWER_NOTICE_FILE, msgspec.json.encode(found))
+        newer = self.read_newer_notice()
+        # The host stays behind until it has written to its new stream, so the end of the old one must not stop that.
+        return newer.notice if newer is not None and newer.stream_id == self._place.stream_id else None
 
     def _read_own_notices(self) -> OwnNotices:
         with suppress(FormatError):

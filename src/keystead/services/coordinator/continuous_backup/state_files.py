@@ -6,7 +6,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.core.backup_notices import Place, derive_notice_key
+from keystead.core.backup_notices import Notice, Place, derive_notice_key
 from keystead.core.backup_segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentChain, SegmentReference, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
@@ -81,6 +81,13 @@ class BackupProgress(msgspec.Struct, frozen=True):
     """The version counter of the identity store and of the key store registry, as of that segment."""
     origin: Origin | None = None
     """The data directory that uploaded that segment."""
+
+
+class NewerNotice(msgspec.Struct, frozen=True):
+    """A notice that has shown this host to be behind, and the stream in which it was found."""
+
+    stream_id: str
+    notice: Notice
 
 
 class BackupFailure(msgspec.Struct, frozen=True):
