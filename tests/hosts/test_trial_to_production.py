@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.hosts import pages
+from tests.hosts.one_host import read_domain_id
 from tests.hosts.site import Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
@@ -32,3 +34,26 @@ def test_a_trial_keeps_its_services_and_gets_tls_later(site: Site) -> None:
     assert not host.run("find /var/lib/keystead -type f")
     host.run("umount /var/lib/keystead; systemctl start keystead.target")
     site.wait_until_served()
+
+
+def test_a_trial_replaces_the_keys_of_a_host_only_on_purpose(site: Site) -> None:
+    host = site.create_machine("keys")
+    host.run("systemd-run --unit=trial --same-dir keystead up")
+    host.run("for _ in $(seq 60); do keystead status && exit; sleep 1; done; exit 1")
+    host.run("systemctl stop trial")
+    trial_domain = host.run("cat keystead-data/module-1/pin")
+    site.type_command(host, "keystead init --operator-key first_key")
+    host.run("sed -i '1i misspelled = true' /etc/keystead/module-*.toml")
+    assert "misspelled" in host.try_run("keystead init --operator-key first_key --start").stdout
+    assert "not the production host" in host.try_run("keystead status").stdout
+    first_domain = read_domain_id(host)
+
+    *moving, starting = pages.read_commands("systemd.md", "Use another data directory")
+    host.run("\n".join(moving))
+    assert "replace-the-data-of-a-host" in host.try_run(starting).stdout
+    assert read_domain_id(host) == first_domain
+
+    site.type_section(host, "systemd.md", "Replace the data of a host")
+    site.type_command(host, starting)
+    assert read_domain_id(host) == trial_domain
+    assert host.run("cat /var/lib/keystead/.old/module-1/pin") == first_domain

@@ -108,7 +108,8 @@ def _move_file(source: Path, target: int) -> None:
     if existing is not None and existing != source.read_bytes():  # a database that is moved is never read
         raise ForbiddenError(
             f"this host already has a file {source.parent.name}/{source.name}",
-            "rename the existing file, and run the command again",
+            "it belongs to other keys, so do not rename or delete it. Use a new host, or follow "
+            "docs/how-to/systemd.md#replace-the-data-of-a-host",
         )
     open_directories.move_file_into_directory(target, source, source.name)
 

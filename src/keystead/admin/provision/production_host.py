@@ -52,6 +52,7 @@ _DESTINATION_DATABASE_URL_FILE: Final = "database"
 """File in the staging directory that records the database to which the repository is being moved."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long to wait for keys to become usable after a start."""
+_CRASH_CHECK_INTERVAL_SECONDS: Final = 10.0
 _HOST_OR_OPERATOR_NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
 _RESERVED_OPERATOR_NAMES: Final = {service_names.FIRST_HUMAN_OPERATOR_NAME, *OPERATOR_PERMISSION_BY_SERVICE} - {
     service_names.HOST_LINK_SERVICE
@@ -87,12 +88,29 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
 
 def find_complete_installation(incoming: DataDirectory, options: HostOptions) -> Installation | None:
     """Return the installation record of a fully installed host; None if there is still work to do."""
-    if incoming.read_installation() is not None:
+    if (staged := incoming.read_installation()) is not None:
+        _require_host_without_installation(incoming.path, staged, options)
         return None
     complete = manual_install.complete_manual_install(options.root)
     if complete is not None:
         up.resolve_immutable_setting("region", options.region, complete.region, "")
     return complete
+
+
+def _require_host_without_installation(incoming: Path, staged: Installation, options: HostOptions) -> None:
+    """Raise ForbiddenError if the staged data would replace, or be mixed with, the files of a complete host."""
+    installed = DataDirectory(options.state_directory).read_installation()
+    if installed is None:
+        return
+    # A command that was interrupted after it completed the host has moved the domain's documents, except for pods.
+    has_documents = any(path.is_file() for path in (incoming / data_directory.DOMAIN_DIRECTORY).glob("*"))
+    was_interrupted = DEPLOYMENT_TARGETS[options.layout].has_pods or not has_documents
+    if installed.domain != staged.domain or not was_interrupted:
+        raise ForbiddenError(
+            f"this host already has keys, so the data in {incoming} was not installed",
+            f"move {incoming} to a new host. To take this host's keys out of service instead, "
+            "follow docs/how-to/systemd.md#replace-the-data-of-a-host",
+        )
 
 
 def check_certificates_readable(options: HostOptions) -> None:
@@ -164,14 +182,32 @@ def start_services(options: HostOptions, *, wait: bool = False) -> None:
 async def _wait_until_healthy(state: Path) -> None:
     endpoints = endpoint.read_endpoint_file(state)
     url = urlsplit(endpoints.url)
+    modules = service_names.read_module_list(state)
     try:
         async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
-            await endpoint.wait_until_healthy(endpoints.host, url.port or 0, tls=url.scheme == "https")
+            while True:
+                restarts = {module: systemd_units.count_restarts(module) for module in modules}
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_CRASH_CHECK_INTERVAL_SECONDS):
+                        await endpoint.wait_until_healthy(endpoints.host, url.port or 0, tls=url.scheme == "https")
+                        return
+                _fail_if_all_modules_crash(restarts)
     except TimeoutError:
         raise UnreachableError(
             "the host has started, but its health check did not pass in time, so keys cannot be used",
             f"to find the cause, run {format_command('status', data=state)}",
         ) from None
+
+
+def _fail_if_all_modules_crash(earlier_restarts: Mapping[str, int]) -> None:
+    """Raise UnreachableError with the cause if every module has ended again since its restarts were counted."""
+    if all(systemd_units.count_restarts(module) > count for module, count in earlier_restarts.items()):
+        module = next(iter(earlier_restarts))
+        error = systemd_units.read_last_error(module)
+        raise UnreachableError(
+            f"the security modules cannot start. The log of {module} ends with: {error}",
+            f"fix that, and run the command again. Their settings are in {production.CONFIGURATION_DIRECTORY}",
+        )
 
 
 def build_first_start_plan(

@@ -108,6 +108,17 @@ def enable_and_start(modules: Iterable[str], *, devices: bool) -> None:
     run_command("systemctl", "enable", "--now", *list_host_units(modules, devices=devices))
 
 
+def count_restarts(service: str) -> int:
+    """Return how often systemd has restarted a service after it ended; raises OperatorError."""
+    return int(run_command("systemctl", "show", "--property=NRestarts", "--value", format_unit_name(service)))
+
+
+def read_last_error(service: str) -> str:
+    """Return the last two lines that a service has printed, which hold an error and its next step."""
+    unit = f"_SYSTEMD_UNIT={format_unit_name(service)}.service"
+    return " ".join(run_command("journalctl", "--output=cat", "--lines=2", unit).split())
+
+
 def run_command(*command: str) -> str:
     """Run a command and return its standard output; raises OperatorError if it fails."""
     try:
