@@ -48,7 +48,7 @@ def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: S
     assert "PrivateNetwork=yes" in host.run("systemctl show keystead-backup.service")
     for secret in ("backup-writer/keys", "module-1/module.sealed"):
         assert host.try_run(f"runuser -u keystead-coordinator -- cat /var/lib/keystead/{secret}").returncode
-    host.run("keystead backup recipient add --recovery-key second.key")
+    assert "keep the earlier ones" in host.run("keystead backup recipient add --recovery-key second.key")
     assert not host.run("find /var/lib/keystead/authentication /var/lib/keystead/coordinator -user root")
     later = Ciphertext(site)
     create_user_and_wait_for_backup(host, "alice", "/mnt/backup")

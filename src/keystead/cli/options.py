@@ -11,6 +11,7 @@ from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.directory_stamp import require_stamp
 from keystead.host.state_volume import require_state_volume
+from keystead.host.terminal import print_message
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
 
@@ -36,7 +37,16 @@ def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     exists = os.path.exists(data)  # noqa: PTH110
     if data == STATE_DIRECTORY or not (is_explicit or exists):
         require_state_volume()
-    return data if is_explicit or exists or not (STATE_DIRECTORY / INSTALLATION_FILE).exists() else STATE_DIRECTORY
+    if is_explicit or not (STATE_DIRECTORY / INSTALLATION_FILE).exists():
+        return data
+    if not exists:
+        return STATE_DIRECTORY
+    if os.path.realpath(data) != str(STATE_DIRECTORY):
+        print_message(
+            f"warning: using {data} in the current directory, not the production host",
+            f"for that, add --data {STATE_DIRECTORY}",
+        )
+    return data
 
 
 DataOption = Annotated[

@@ -146,7 +146,7 @@ class KmsClient:
                 advice = f"the service at {self.endpoint} does not use TLS: turn it on there, or correct the address"
             raise UnreachableError(str(error), advice) from None
         except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
-            advice = "check the address and that Keystead is running; make up or keystead up starts it"
+            advice = "check the address, and run keystead status on the host; in a trial, keystead up starts it"
             raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
         except exceptions.BotoCoreError:
             advice = "a requested change may still have been made: check before you retry"

@@ -24,7 +24,8 @@ def read_root_credentials(
     if not endpoint.is_development_data_directory(data):
         raise errors.NotFoundError(
             f"there are no AWS credentials, and 'keystead up' has not run in {data}",
-            "add --profile with the name from 'keystead access import', or --data; on a new host, run 'make up'",
+            "add --profile with the name from 'keystead access import', or --data. On a production host, "
+            "'keystead access grant' writes a profile; for a trial, run 'make up'",
         )
     # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
     require_own_directory(data)

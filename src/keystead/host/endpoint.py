@@ -257,7 +257,7 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     except (FileNotFoundError, NotADirectoryError):
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
-            "start one with keystead up, or name its directory with --data",
+            "start one with keystead up, or name its directory with --data; for production, see keystead init --help",
         ) from None
 
 

@@ -97,6 +97,41 @@ def test_every_service_that_moves_to_another_address_is_named(capsys: Capture) -
     assert "the identity service now listens on 0.0.0.0 instead of 127.0.0.1" in capsys.readouterr().err
 
 
+def test_a_new_address_is_announced_for_the_clients(capsys: Capture) -> None:
+    host = Host().init(PUBLIC)
+    assert host.run("host endpoint --port 8443") == 0
+    assert "replace https://keys.example:443 in their AWS profiles" in capsys.readouterr().err
+
+
+def test_init_names_the_identity_service_that_it_keeps(capsys: Capture) -> None:
+    host = Host()
+    HostDisk(host.incoming / "identity").write("operator_key", IDENTITY.key.dump())
+    host.init(PUBLIC)
+    assert "the identity service will listen on 0.0.0.0" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_same_domain", [True, False])
+def test_other_data_is_not_mixed_with_that_of_a_complete_host(capsys: Capture, *, is_same_domain: bool) -> None:
+    """An operator who cleared the way file by file would lose the host's root secrets."""
+    host = Host()
+    restored = Path(shutil.copytree(host.incoming, "restored"))
+    if not is_same_domain:
+        DataDirectory(restored).replace_installation_record(Installation("123456789012", "eu-central-1", "ab" * 32))
+    host.init()
+    restored.rename(host.incoming)
+    HostDisk(host.incoming / "module-1").write("root-slot-1", b"of other keys")
+    before = read_all(host.root)
+    assert host.run("init --operator-key other") == ExitStatus.REFUSED
+    assert "this host already has keys" in capsys.readouterr().err
+    assert read_all(host.root) == before
+
+
+def test_the_placeholder_declares_no_encryption() -> None:
+    host = Host().init()
+    assert run_advised(host.list_missing()["disk-encryption"]) == ExitStatus.USAGE
+    assert "disk-encryption" in host.list_missing()
+
+
 @pytest.mark.parametrize(
     ("commands", "message"),
     [
@@ -215,7 +250,8 @@ def test_each_thing_that_a_host_lacks_goes_away_with_its_command(capsys: Capture
     assert list(missing) == ["tls", "disk-encryption", "audit-archive", "operator-key"]
     digest = hashlib.sha256(Path("ada").read_bytes()).hexdigest()
     for name, advice in missing.items():
-        assert run_advised(advice, NAME="keys.example", DIRECTORY_OR_URL="/archive", DIGEST=digest) == 0
+        values = {"NAME": "keys.example", "DIRECTORY_OR_URL": "/archive", "DIGEST": digest, "DESCRIPTION": "EBS"}
+        assert run_advised(advice, **values) == 0
         assert name not in host.list_missing()
     assert (host.root / "archive").is_dir()
     assert host.run("host declare-encryption --withdraw") == 0

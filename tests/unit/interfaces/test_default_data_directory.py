@@ -6,8 +6,12 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 
 import pytest
+
+from keystead.cli import options
+from keystead.host.directory_stamp import write_stamp
 
 PROGRAM = """
 import os, sys
@@ -35,6 +39,17 @@ def test_the_host_is_found_from_a_directory_that_the_user_may_not_search(
     finally:
         tmp_path.chmod(0o700)
     assert printed.strip() == os.fspath(public_directory)
+
+
+def test_a_trial_that_hides_the_production_host_is_named(tmp_path, public_directory, monkeypatch, capsys) -> None:
+    (public_directory / "installation.toml").touch()
+    monkeypatch.setattr(options, "STATE_DIRECTORY", public_directory)
+    trial = tmp_path / "keystead-data"
+    trial.mkdir()
+    write_stamp(trial)
+    context = SimpleNamespace(get_parameter_source=lambda _: SimpleNamespace(name="DEFAULT"))
+    assert options.resolve_data_directory(context, trial) == trial
+    assert f"add --data {public_directory}" in capsys.readouterr().err
 
 
 @pytest.fixture

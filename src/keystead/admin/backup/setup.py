@@ -192,9 +192,12 @@ def warn_about_recovery_key(data: Path, file: Path, keys: WriterKeys) -> None:
     power = "it opens every key and credential, without a quorum"
     if keys.root_secrets is False or (keys.root_secrets is None and list_recovery_members(state, state.version)):
         power = "it opens every backup and its credentials without a quorum, but the root secrets are left out"
+    need = "no backup can be restored without it"
+    if len(keys.recipients) > 1:
+        need = f"new backups open with each of the recovery keys {', '.join(keys.fingerprints)}; keep the earlier ones"
     print_message(
         f"move {file} off this host, and keep two copies apart from the backups",
-        f"no backup can be restored without it. With access to the backups, {power}",
+        f"{need}. With access to the backups, {power}",
     )
 
 

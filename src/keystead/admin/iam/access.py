@@ -73,7 +73,9 @@ def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_j
     if output is not None:
         _explain_profile(output, existing.name[2], lookup.endpoint.url)
     elif existing.kind == "user":
-        print_message("the user's profile stays valid; to write one with another access key, add --output FILE")
+        print_message(
+            "the user's access key stays valid; to write a profile with another access key, add --output FILE"
+        )
     elif not existing.trust:
         print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
     return ExitStatus.DONE

@@ -12,6 +12,7 @@ from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 _MAX_DESCRIPTION_CHARACTERS: Final = 200
+_PLACEHOLDER: Final = "DESCRIPTION"
 
 
 def describe_exposure(data: Path) -> str:
@@ -26,7 +27,7 @@ def suggest_encryption(root: Path) -> str:
     """Return the next step for a host whose secrets are exposed."""
     return (
         "follow docs/how-to/disk-encryption.md; if the provider or the hardware encrypts the disks: "
-        f"keystead host declare-encryption DESCRIPTION{existing_host.format_root_option(root)}"
+        f"keystead host declare-encryption {_PLACEHOLDER}{existing_host.format_root_option(root)}"
     )
 
 
@@ -35,6 +36,8 @@ def declare_encryption(root: Path, description: str | None, *, withdraws: bool, 
     if withdraws == (description is not None):
         raise UsageError("give either a description or --withdraw", 'for example: "EBS encryption"')
     text = (description or "").strip()
+    if text == _PLACEHOLDER:
+        raise UsageError(f"{text} is only a placeholder", 'say what encrypts the disks, such as "EBS encryption"')
     if not withdraws and not (text and text.isprintable() and len(text) <= _MAX_DESCRIPTION_CHARACTERS):
         raise UsageError(
             f"the description must be one line of 1 to {_MAX_DESCRIPTION_CHARACTERS} characters",

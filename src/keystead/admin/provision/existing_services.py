@@ -38,6 +38,8 @@ def keep_existing_services(incoming: Path, options: HostOptions) -> HostOptions:
             f"this data was used with the {service} service, which the options do not set up",
             f"to add it, see: keystead host add-service {service} --help",
         )
+    if keeps_identity and not options.identity:
+        print_message(f"this data was used with roles, so the identity service will listen on {options.host} too")
     return replace(options, identity=keeps_identity, events=options.events or names.EVENT_READER_SERVICE in used)
 
 

@@ -46,7 +46,10 @@ def change_endpoint(root: Path, options: EndpointOptions, *, as_json: bool) -> i
         lock = HostDisk(state)
         lock.lock()
         try:
+            former_url = endpoint.read_endpoint_file(state).url
             _apply_options(root, options)
+            if (url := endpoint.read_endpoint_file(state).url) != former_url:
+                print_message(f"clients must now use {url}", f"replace {former_url} in their AWS profiles")
             # An older version reads this file after a rollback.
             endpoint.write_endpoint_file(state, endpoint.read_endpoint_file(state))
         finally:

@@ -410,7 +410,7 @@ def resolve_immutable_setting(name: str, requested: str | None, recorded: str | 
     if requested not in (None, recorded):
         raise ForbiddenError(
             f"this data directory was created for {name} {recorded}",
-            f"omit the {name}, specify {recorded} first, or choose another directory with --data",
+            f"omit the {name}, or specify {recorded} first. Another {name} needs a new data directory or host",
         )
     return recorded
 

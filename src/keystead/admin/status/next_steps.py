@@ -191,9 +191,8 @@ def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path
     name = _format_module_name(module)
     if not module.reachable:
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
-        yield Problem(
-            f"{name} cannot be reached", f"start it, or if it is lost for good: {lost}" if module.name else "start it"
-        )
+        step = f"start it, and read its log if it stops again; only if it is lost for good: {lost}"
+        yield Problem(f"{name} cannot be reached", step if module.name else "start it")
     elif module.version is None:
         yield Problem(
             f"{name} belongs to no domain yet", "have a quorum add it (docs/how-to/add-and-remove-modules.md)"
