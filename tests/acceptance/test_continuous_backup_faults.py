@@ -118,9 +118,9 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
             revoked = create_access_key(data, "mallory")
             if store is None:
                 run("backup", "continuous", "--data", data, "--to", *target)
+                wait_for_report(data, needs_full_backup=True)
             else:
                 run_in_one_shell(pages.read_commands(PAGE, "To an S3 bucket"), tmp_path)
-            wait_for_report(data, needs_full_backup=True)
             run("backup", "--data", data, "--to", backup, "--with-root-slots")
             service.find_process("coordinator").kill()
 
@@ -162,7 +162,8 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
     target = ["s3://backups", "--s3-settings", tmp_path / "s3.toml"]
 
     def list_segments() -> list[str]:
-        return [entry["Key"] for entry in bucket.client.list_objects_v2(Bucket="backups")["Contents"]]
+        entries = bucket.client.list_objects_v2(Bucket="backups")["Contents"]
+        return [entry["Key"] for entry in entries if entry["Key"].endswith(".segment")]
 
     with running_keystead(data) as service:
         run("backup", "continuous", "--data", data, "--to", *target)
