@@ -196,6 +196,44 @@ def test_a_target_without_segments_is_a_gap(lost: LostHost) -> None:
     assert "the newest changes are gone" in fail(ExitStatus.FAILED, *lost.drill())
 
 
+@pytest.mark.parametrize("lose", [Path.unlink, lambda file: file.write_bytes(b"damaged")], ids=["deleted", "damaged"])
+def test_segments_whose_full_backups_are_gone_are_a_gap(lost: LostHost, tmp_path: Path, lose) -> None:
+    """They may be those of a host that was restored from the other directory, and went on."""
+    (earlier,) = lost.target.iterdir()
+    later = shutil.copytree(earlier, lost.target / ("f" * 32))
+    for file in later.glob("full-*.age"):
+        lose(file)
+    refusal = fail(ExitStatus.REFUSED, *lost.restore(tmp_path / "new"))
+    assert f"{later.name} has changes but no intact full backup" in refusal
+    run(*lost.restore(tmp_path / "new"), *re.findall(r"add (--backup) (\w+)", refusal)[0])
+
+
+def test_a_target_that_is_given_as_a_file_leads_to_the_right_option(original: LostHost, tmp_path: Path) -> None:
+    assert "use --from" in fail(ExitStatus.USAGE, "restore", original.target, "--data", tmp_path / "new")
+
+
+@pytest.mark.soak
+def test_a_restored_host_says_that_a_new_recovery_key_replaces_the_earlier_one(lost: LostHost, tmp_path: Path) -> None:
+    data = tmp_path / "new"
+    run(*lost.restore(data))
+    with running_keystead(data):
+        setup = ("backup", "setup", "--to", lost.target, "--recovery-key", tmp_path / "other.key", "--data", data)
+        messages = run_keystead_command(*map(str, setup)).stderr
+        (adding,) = re.findall(r"to add it: \S+ (.+)", messages)
+        run(*shlex.split(adding.replace("FILE", str(lost.key))))
+        run(*lost.drill(), "--data", data)
+
+
+@pytest.mark.soak
+def test_a_deleted_backup_is_replaced_while_the_host_runs(host: Service) -> None:
+    target, key = set_up(host)
+    for file in list_full_backups(target):
+        file.unlink()
+    wait_until(lambda: list_full_backups(target))
+    wait_until(lambda: read_report(host.data)["restorable"])
+    run("backup", "drill", "--recovery-key", key, "--data", host.data)
+
+
 def test_a_restore_falls_back_to_an_older_backup_but_the_drill_fails(lost: LostHost, tmp_path: Path) -> None:
     older, newest = list_full_backups(lost.target)
     flip_last_byte(newest)

@@ -289,6 +289,8 @@ def restore(  # noqa: PLR0913 - one for each option
         replay = parse_replay_options(source, s3_settings, until)
         options = RestoreOptions(source=replay, recovery_key=recovery_key, backup=backup_path, against=against)
         raise typer.Exit(restore_from_target(options, data, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json))
+    if archive is not None and archive.is_dir():
+        raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
     if archive is None or recovery_key is not None or backup_path is not None or accept_gap:
         raise UsageError(
             "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"

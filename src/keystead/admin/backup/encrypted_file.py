@@ -93,13 +93,16 @@ def write_file(path: Path, opened: OpenedHeader, plaintext: Iterable[bytes]) -> 
     return digest.hexdigest()
 
 
-def read_claimed_predecessors(start: bytes) -> dict[str, int]:
-    """Return the predecessors that a header names in the clear. Anyone can forge them, so use them only to refuse."""
+def read_claimed_predecessors(start: bytes) -> dict[str, int] | None:
+    """Return the predecessors that a header names in the clear; None if it is damaged.
+
+    Anyone can forge them, so use them only to refuse.
+    """
     with suppress(FormatError, msgspec.DecodeError):
         stanzas = age.parse_header(start).stanzas
         content = b"".join(body for arguments, body in stanzas if arguments == _PREDECESSORS_STANZA)
         return msgspec.json.decode(content, type=dict[str, int])
-    return {}
+    return None
 
 
 def open_header(start: bytes, identity: age.Identity) -> OpenedHeader:

@@ -80,7 +80,8 @@ def restore_from_target(options: RestoreOptions, data: Path, *, accepts_gap: boo
         if report.gaps and not accepts_gap:
             raise ForbiddenError(
                 "nothing was restored, because the result would be incomplete",
-                "repair the target or use another copy of it. To restore what is shown above, add --accept-gap",
+                "use the newest recovery key, and a complete copy of the target. "
+                "To restore what is shown above, add --accept-gap",
             )
     if not dry_run:
         print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
@@ -162,6 +163,8 @@ def _restore(
     ]
     backup, summary = _unpack_first_intact(candidates, directory, database, damaged)
     gaps = _find_missing_end(survey, stream, last_segment) if source.until is None else []
+    if source.until is None and options.backup is None:
+        gaps += _find_unattributed_changes(survey, stream)
     if not stream.id:
         gaps += damaged  # no later changes make up for a newer backup
     replayed = source if stream.last_segment is not None else None
@@ -259,7 +262,8 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions) -> Operator
         return NotFoundError(f"{target} has no such backup from before --until", "choose a later time")
     return NotFoundError(
         f"there is no encrypted backup in {target}/{options.backup or ''}",
-        "specify the directory or URL that was given to keystead backup setup",
+        "specify the directory or URL that was given to keystead backup setup. "
+        f"If its backups were deleted and their host still runs, run there: {format_command('backup', 'now')}",
     )
 
 
@@ -305,6 +309,17 @@ def _find_missing_end(survey: Survey, stream: Stream, last_segment: int | None) 
         gaps.append(f"the newest changes are gone: {format_segment_name(expected)} is missing, damaged or forged")
     later = survey.find_unreadable_successors(stream)
     return gaps + [f"{name} has later backups or changes, which need another recovery key" for name in later]
+
+
+def _find_unattributed_changes(survey: Survey, stream: Stream) -> list[str]:
+    """Return the signs of a later host whose full backups are gone, and with them the key to its segments."""
+    earlier = stream.backups[0].opened.description.predecessors
+    return [
+        f"{name} has changes but no intact full backup, and may belong to a later host. "
+        f"If it belongs to another installation, add --backup {stream.path}"
+        for name in survey.orphans
+        if name not in earlier
+    ]
 
 
 def _warn_about_result(summary: BackupSummary, stream: Stream, backup: FoundBackup) -> None:

@@ -22,6 +22,7 @@ from keystead.admin.backup import (
     reverted_setup,
 )
 from keystead.admin.backup import recovery_keys as keys_file
+from keystead.admin.backup.predecessors import read_predecessors
 from keystead.admin.backup.recovery_keys import WriterKeys
 from keystead.admin.backup.replay import ReplayOptions
 from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
@@ -70,6 +71,7 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     newer = reverted_setup.check_for_revert(data, target)
     keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
     policy = continuous_files.read_policy(data) or BackupPolicy("", ())
+    is_new_key = not options.recovery_key.exists()
     identity = keys_file.load_or_create_recovery_key(options.recovery_key, data, Path(options.target))
     if newer is not None:
         keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, identity)
@@ -89,6 +91,9 @@ def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
     if newer is not None:
         reverted_setup.describe_differences(data, newer.choices, choices)
     warn_about_recovery_key(data, options.recovery_key, keys)
+    if is_new_key and len(keys.recipients) == 1 and read_predecessors(data):
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        print_message("warning: your earlier recovery key does not open this host's backups", f"to add it: {adding}")
     entry = _order_backup(data, _update_policy(policy, keys))
     _print_result(data, entry, as_json=as_json)
     _describe_what_is_left_out(data, options)

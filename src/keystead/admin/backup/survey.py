@@ -99,6 +99,8 @@ class Survey(msgspec.Struct, frozen=True):
     """The streams that each directory claims to follow, whether or not the key opens it. This is not authentic."""
     last_numbers: dict[str, int]
     """The highest number of any file in each directory that is named like a segment."""
+    orphans: list[str]
+    """The directories that have segments, but no full backup that says whose they are."""
 
     def find_followers(self, stream_id: str, last_number: int = 0) -> list[str]:
         """Return the directories of hosts that took over from a stream at this segment or later."""
@@ -124,8 +126,8 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     for stream_id, name in show_progress(files, "found {} backups".format):
         directory = open_directory(stream_id)
         header = directory.read(name, age.MAX_HEADER_BYTES) or b""
-        if stream_id:
-            predecessors.setdefault(stream_id, {}).update(encrypted_file.read_claimed_predecessors(header))
+        if stream_id and (claimed := encrypted_file.read_claimed_predecessors(header)) is not None:
+            predecessors.setdefault(stream_id, {}).update(claimed)
         try:
             opened = encrypted_file.open_header(header, identity)
         except Refusal as refusal:
@@ -142,10 +144,16 @@ def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     ]
     streams.sort(key=lambda stream: stream.rank, reverse=True)
     last_numbers = {stream.id: stream.last_number for stream in streams}
-    for stream_id in predecessors.keys() - last_numbers.keys():
+    orphans = []
+    children = [] if is_file else filter(_STREAM_ID_PATTERN.fullmatch, open_directory("").list_children())
+    for stream_id in sorted(set(children) - last_numbers.keys()):
         numbers = map(parse_segment_number, open_directory(stream_id).list_names(""))
-        last_numbers[stream_id] = max(filter(None, numbers), default=0)
-    return Survey(streams, rejected, predecessors, last_numbers)
+        last_number = max(filter(None, numbers), default=0)
+        if stream_id in predecessors:
+            last_numbers[stream_id] = last_number
+        elif last_number:
+            orphans.append(stream_id)
+    return Survey(streams, rejected, predecessors, last_numbers, orphans)
 
 
 def _list_files(open_directory: Callable[[str], BackupTarget]) -> Iterator[tuple[str, str]]:

@@ -34,6 +34,7 @@ from keystead.services.coordinator.continuous_backup.writer_client import Writer
 T = TypeVar("T")
 
 POLL_INTERVAL_SECONDS: Final = 0.5
+EXISTENCE_CHECK_INTERVAL_SECONDS: Final = 10.0
 _FIRST_RETRY_SECONDS: Final = 5.0
 _MAX_RETRY_SECONDS: Final = 3600.0
 _BACKUP_ID_BYTES: Final = 16
@@ -56,7 +57,7 @@ class FullBackups:
         self._reset_schedule()
 
     def _reset_schedule(self) -> None:
-        self._next_check = self._next_attempt = self._context.clock.monotonic()
+        self._next_check = self._next_existence_check = self._next_attempt = self._context.clock.monotonic()
         self._retries = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS)
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
@@ -88,7 +89,7 @@ class FullBackups:
         # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
         chain = shipper.chain
         is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
-        if is_check_due and not shipper.was_rolled_back:
+        if (is_check_due or await self._is_newest_backup_gone(shipper)) and not shipper.was_rolled_back:
             await self._read_back(shipper)
             self._checked_chain = chain
             await self._delete_expired(shipper, policy)
@@ -110,6 +111,17 @@ class FullBackups:
             self._retries.reset()
         else:  # without a pause, a lasting fault would fill the target
             self._pause()
+
+    async def _is_newest_backup_gone(self, shipper: JournalShipper) -> bool:
+        """Look for the file much more often than it is read back. Without it, no segment can be restored."""
+        entries = self._get_catalog(shipper).entries
+        now = self._context.clock.monotonic()
+        if not entries or entries[-1].is_damaged or now < self._next_existence_check:
+            return False
+        self._next_existence_check = now + EXISTENCE_CHECK_INTERVAL_SECONDS
+        with suppress(KeysteadError, OSError):  # an outage of the target is no loss
+            return not await run_in_thread(self._open_store(shipper.settings).exists, entries[-1])
+        return False
 
     async def _explain_why_due(self, shipper: JournalShipper, policy: BackupPolicy) -> str:
         last = next(reversed(self._get_catalog(shipper).entries), None)
