@@ -86,6 +86,7 @@ def test_a_target_that_has_lost_everything_gets_a_new_full_backup(operator, step
         (AUTOMATIC_BACKUPS, "change_target work"),
         (AUTOMATIC_BACKUPS, "set_up_again"),
         (AUTOMATIC_BACKUPS, "roll_back_key"),
+        (f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", "back_up change_members"),
         (MANUAL_BACKUPS, "change_target work"),
         (MANUAL_BACKUPS, "work idle_for_a_week replace_target_disk"),
     ],

@@ -87,6 +87,19 @@ def test_a_restore_is_advised_if_the_target_lacks_the_earliest_lost_changes(host
     assert list_keys(host.folder / "data-restored") == "abcd"
 
 
+def test_a_revert_is_noticed_although_the_segments_with_the_lost_changes_have_expired(host):
+    host.take_snapshot()
+    host.ship_each("b")
+    host.save_users(b"second")
+    host.ship()
+    for expired in host.list_segments()[:-1]:
+        expired.unlink()
+    revert(host)
+    with chdir(host.data):
+        (problem,) = host.run(check_for_lost_changes(host.database, host.data))
+    assert "keystead restore" in problem.next_step
+
+
 def test_nothing_changes_until_the_plan_is_confirmed_on_a_terminal(host, capsys, monkeypatch):
     host.take_snapshot()
     host.create("b")

@@ -297,6 +297,11 @@ class JournalShipper:
             evidence = _BackedUpJournal(self._store, newest)
             comparison = await lost_changes.compare_with_journal_copy(database, evidence, self._reporter)
             self._has_reported_loss = comparison.verdict is lost_changes.JournalComparisonOutcome.ROLLED_BACK
+            # Retention may have deleted every segment with entries. The checkpoint alone then shows the loss.
+            if not self._has_reported_loss and await anext(evidence.read_newest_first(), None) is None:
+                self._has_reported_loss = await lost_changes.report_unknown_changes(
+                    database, checkpoint, self._reporter, newest.segment.time
+                )
         # Do not start a new chain while a loss is unresolved. It would hide this chain, which may be the only evidence
         # of the loss if the host is rolled back again.
         await self._require_no_lost_changes()
