@@ -18,8 +18,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from keystead.cli.app import run_cli
 from keystead.client import key_changes, key_reports, messages
-from keystead.client.connection import ConnectionOptions, create_client
+from keystead.client.connection import create_client
 from keystead.errors import KeysteadError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import REPOSITORY, Service
 

@@ -43,8 +43,8 @@ from keystead.cli.options import (
     JsonOption,
     is_data_directory_named,
 )
-from keystead.client.connection import ConnectionOptions
 from keystead.errors import OperatorError, UsageError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
 from keystead.output import manual

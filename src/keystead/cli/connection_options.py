@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.options import RegionOption
-from keystead.client.connection import ConnectionOptions
+from keystead.host.client_options import ConnectionOptions
 
 _ProfileOption = Annotated[
     str | None, typer.Option(metavar="NAME", help="AWS profile to use. Default: the same as the AWS CLI.")

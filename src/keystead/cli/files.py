@@ -6,7 +6,7 @@ import typer
 
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.options import JsonOption, parse_unique_pairs
-from keystead.client.connection import ConnectionOptions
+from keystead.host.client_options import ConnectionOptions
 
 SourceArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file to read, or - for standard input.")]
 OutputOption = Annotated[

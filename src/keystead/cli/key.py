@@ -8,8 +8,8 @@ import typer
 
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.options import JsonOption, parse_unique_pairs
-from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
+from keystead.host.client_options import ConnectionOptions
 
 
 class ActionNeedingExplicitAllow(StrEnum):

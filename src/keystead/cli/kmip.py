@@ -7,8 +7,8 @@ import typer
 
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.options import DataOption, JsonOption
-from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 _AES_KEY_BITS: Final = (128, 192, 256)

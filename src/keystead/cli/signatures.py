@@ -7,8 +7,8 @@ import typer
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.files import ForceOption
 from keystead.cli.options import JsonOption
-from keystead.client.connection import ConnectionOptions
 from keystead.errors import UsageError
+from keystead.host.client_options import ConnectionOptions
 
 SignedFileArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file, or - for standard input.")]
 AlgorithmOption = Annotated[

@@ -14,9 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
 from keystead import errors
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
@@ -59,14 +58,6 @@ _ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], st
     "KMSInternalException": _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE,
 }
 """For each error code of the service: the exception type, which sets the exit status, and the advice to print."""
-
-
-class ConnectionOptions(msgspec.Struct, frozen=True):
-    """The options that all client commands share. None means that an option was not given."""
-
-    profile: str | None = None
-    region: str | None = None
-    data: Path | None = None
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import msgspec
 
 from keystead import errors
 from keystead.client import messages
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.streams import (
     STANDARD_STREAM_ARGUMENT,
@@ -23,6 +23,7 @@ from keystead.client.streams import (
     open_output,
     open_source,
 )
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
 from keystead.output.rich_console import create_transfer_progress_bar
 

@@ -6,8 +6,9 @@ from typing import Any, Final
 import msgspec
 
 from keystead import errors
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output import formatting

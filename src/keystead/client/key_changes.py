@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from keystead import errors
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import build_report
 from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.client.streams import read_file
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.errors import ServiceError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output import formatting
 

@@ -12,10 +12,11 @@ import msgspec
 
 from keystead import errors
 from keystead.client import streams
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
 from keystead.core.keys import specs
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.rich_console import create_transfer_progress_bar
 from keystead.primitives import public_keys

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from keystead.cli.app import run_cli
-from keystead.client.connection import ConnectionOptions, connect
+from keystead.client.connection import connect
 from keystead.errors import OperatorError
 from keystead.host import endpoint
+from keystead.host.client_options import ConnectionOptions
 
 CREDENTIALS = "aws_access_key_id = AKIAPROFILE\naws_secret_access_key = secret\n"
 REGION = "region = eu-west-1\n"

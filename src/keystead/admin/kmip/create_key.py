@@ -4,11 +4,12 @@ import os
 from contextlib import suppress
 
 from keystead.admin.iam.principals import read_identity_store
-from keystead.client.connection import ConnectionOptions, choose_data_directory, connect
+from keystead.client.connection import choose_data_directory, connect
 from keystead.core.kmip.creation import encode_new_aes_key_metadata
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError
 from keystead.host import endpoint
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.directory_stamp import require_stamp
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message

@@ -5,10 +5,11 @@ from contextlib import suppress
 
 import msgspec
 
-from keystead.client.connection import ConnectionOptions, create_client
+from keystead.client.connection import create_client
 from keystead.client.web_console.server import ConsoleServer
 from keystead.client.web_console.sessions import SessionStore
 from keystead.errors import OperatorError
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_message, try_print_lines
 from keystead.primitives.randomness import SystemRandomness
