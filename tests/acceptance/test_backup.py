@@ -12,7 +12,7 @@ import pytest
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.service import Service, query_repository, run_keystead_command, running_keystead
-from tests.acceptance.test_chaos import SEED, list_process_tree, run_load
+from tests.acceptance.test_chaos import SEED, kill_process_tree, list_process_tree, run_load
 from tests.acceptance.test_regions import FAR, NEAR
 from tests.forking.programs import allow_forked_services
 
@@ -38,9 +38,7 @@ def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp
     """The modules restart on their encrypted files."""
     with running_keystead(tmp_path / "data") as service:
         _, ciphertext = create_key_and_ciphertext(service)
-        for process in (family := list_process_tree(service)):
-            process.kill()
-        psutil.wait_procs(family[1:], timeout=10)
+        kill_process_tree(service)
     with running_keystead(tmp_path / "data") as service:
         assert decrypt(service, ciphertext) == b"before the loss"
 
@@ -98,8 +96,7 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
         service.create_client(FAR).create_key()  # under the new domain key; the other one still rests under the former
         needed = {region: _create_backup(data / place, tmp_path / region) for region, place in places.items()}
         assert {region: len(keys) for region, keys in needed.items()} == {NEAR: 1, FAR: 2}
-        for process in list_process_tree(service):
-            process.kill()
+        kill_process_tree(service)
     response = run_keystead_command(
         "restore", str(tmp_path / NEAR), "--data", str(restored), "--against", str(data), "--dry-run"
     )

@@ -7,7 +7,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from pathlib import Path
 
@@ -226,6 +226,14 @@ def list_process_tree(service: Service) -> list[psutil.Process]:
     """Return every process of the service."""
     outermost = psutil.Process(service.process.pid)
     return [outermost, *outermost.children(recursive=True)]
+
+
+def kill_process_tree(service: Service) -> None:
+    """Kill every process at once, and wait until they have ended."""
+    for process in (family := list_process_tree(service)):
+        with suppress(psutil.NoSuchProcess):  # the kernel kills a child as soon as its parent has died
+            process.kill()
+    psutil.wait_procs(family[1:], timeout=10)
 
 
 def find_surviving_processes(family: list[psutil.Process]) -> list[str]:

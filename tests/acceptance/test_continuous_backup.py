@@ -4,11 +4,10 @@ import asyncio
 import shlex
 import shutil
 import time
-from contextlib import chdir, closing, suppress
+from contextlib import chdir, closing
 from pathlib import Path
 
 import boto3
-import psutil
 import pytest
 
 from keystead.admin.backup.continuous_status import summarize_continuous_backup
@@ -17,7 +16,7 @@ from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
-from tests.acceptance.test_chaos import list_process_tree
+from tests.acceptance.test_chaos import kill_process_tree
 from tests.acceptance.test_documents import read_transcript_steps, run_in_one_shell, run_transcript, start_as_declared
 from tests.forking.programs import allow_forked_services
 
@@ -64,10 +63,7 @@ def wait_until_shipped(data: Path) -> None:
 
 def destroy(service: Service) -> None:
     """Kill every process at once, and delete the data directory."""
-    for process in (family := list_process_tree(service)):
-        with suppress(psutil.NoSuchProcess):
-            process.kill()
-    psutil.wait_procs(family[1:], timeout=10)
+    kill_process_tree(service)
     shutil.rmtree(service.data)
 
 

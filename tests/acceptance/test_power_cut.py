@@ -20,7 +20,7 @@ from keystead.errors import KeysteadError
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.observed_modules import read_audit_trails
 from tests.acceptance.service import Service, running_keystead
-from tests.acceptance.test_chaos import list_process_tree
+from tests.acceptance.test_chaos import kill_process_tree, list_process_tree
 from tests.acceptance.test_every_durable_step import run_client_load
 from tests.simulators.history import CallOutcome, History
 from tests.simulators.invariants import check_invariants
@@ -53,13 +53,6 @@ Modules come first: with a change under way they would stand still before the se
 """
 
 
-def cut_power(service: Service) -> None:
-    """Kill every process at once."""
-    for process in (family := list_process_tree(service)):
-        process.kill()
-    psutil.wait_procs(family[1:], timeout=10)
-
-
 def wait_until_stopped(service: Service, ask: Callable[[DomainOperator], None]) -> None:
     """Request a change until a process stops at its failpoint."""
 
@@ -87,11 +80,11 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
         same_port = ("--port", str(urlsplit(service.endpoint).port))
         with run_client_load(service, history):
             for place, ask in POWER_CUT_CASES.values():
-                cut_power(service)
+                kill_process_tree(service)
                 armed = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": f"{place}:stop"}
                 service = stack.enter_context(running_keystead(data, *same_port, environment=armed))
                 wait_until_stopped(service, ask)
-            cut_power(service)
+            kill_process_tree(service)
             service = stack.enter_context(running_keystead(data, *same_port))
             domain_operator, limit = DomainOperator(service), time.monotonic() + RECOVERY_TIMEOUT_SECONDS
             while (

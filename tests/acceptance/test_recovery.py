@@ -4,7 +4,6 @@ import json
 import shutil
 from pathlib import Path
 
-import psutil
 import pytest
 
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
@@ -21,7 +20,7 @@ from tests.acceptance.service import (
 )
 from tests.acceptance.service_processes import ServiceProcesses, running_services
 from tests.acceptance.test_backup import create_key_and_ciphertext, decrypt
-from tests.acceptance.test_chaos import list_process_tree
+from tests.acceptance.test_chaos import kill_process_tree
 
 pytestmark = [pytest.mark.slow]
 
@@ -76,9 +75,7 @@ class Operator:
 
 def destroy_host(service: Service) -> None:
     """Kill every process at once, and delete the host's data."""
-    for process in (family := list_process_tree(service)):
-        process.kill()
-    psutil.wait_procs(family[1:], timeout=10)
+    kill_process_tree(service)
     shutil.rmtree(service.data)
 
 

@@ -95,7 +95,8 @@ class ProcessHost(ModuleHost):
 def running_process_domain(kind: type[ProcessHost], folder: Path) -> Iterator[ModuleDomain]:
     """Yield a domain with one module of this type, which must shut down cleanly at the end."""
     domain = ModuleDomain(1, host=type("Host", (kind,), {"folder": folder}))
-    domain.clock.time = HostClock().now()
+    # The process has the real time, and rejects messages from a clock that has stood still for too long.
+    domain.clock.now = HostClock().now
     host = domain.hosts[0]
     assert isinstance(host, ProcessHost)
     try:

@@ -22,7 +22,6 @@ from keystead.core.protocols.module_session.work import (
     pack_requests_into_frame,
 )
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.host.system import HostClock
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import derive_key_material
 from tests.effort import choose_repetitions
@@ -141,7 +140,6 @@ def _run_operations(front_end: FrontEnd) -> list[dict[str, str]]:
     answers: list[dict[str, str]] = []
     for number in range(0, OPERATION_COUNT, ITEMS_PER_FRAME):
         chosen = [kinds[place % len(kinds)] for place in range(number, number + ITEMS_PER_FRAME)]
-        front_end.domain.clock.time = HostClock().now()
         answers = _submit_frame(front_end, [front_end.make_work_item(*kind) for kind in chosen])
     return answers
 
