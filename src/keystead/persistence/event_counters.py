@@ -6,8 +6,10 @@ depends on how many different callers and keys were active in each slot, and not
 
 import sqlite3
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import lru_cache
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -37,13 +39,19 @@ _FILTER_CONDITION_SQL: Final = """
     (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
 """
 _SELECT_TIME_SLOT_COUNTS: Final = f"""
-    SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*)
-    FROM (SELECT * FROM counters WHERE account = :account AND slot = :slot AND key = :key LIMIT :limit)
-    GROUP BY caller, operation, has_error
+    WITH RECURSIVE used (used_slot) AS (
+        SELECT max(slot) FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
+        UNION ALL
+        SELECT (SELECT max(slot) FROM counters WHERE account = :account AND slot >= :first AND slot < used_slot)
+        FROM used WHERE used_slot IS NOT NULL
+    )
+    SELECT slot, caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM (
+        SELECT counters.* FROM used CROSS JOIN counters ON account = :account AND slot = used_slot AND key = :key
+        LIMIT :limit
+    )
+    GROUP BY slot, caller, operation, has_error ORDER BY slot DESC
 """  # noqa: S608 - only constants
-_SELECT_PREVIOUS_TIME_SLOT: Final = """
-    SELECT max(slot) FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
-"""
+"""Steps from each used slot to the one before it, so that the counters of other keys are never read."""
 _SELECT_FIRST_TIME_SLOT_OVER_LIMIT: Final = """
     SELECT slot FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
     ORDER BY slot DESC LIMIT 1 OFFSET :limit
@@ -115,22 +123,20 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
         "has_error": query.has_error,
         "operations": msgspec.json.encode(list_counted_operations(query)).decode() if query.effects else None,
     }
-    # Each slot has its own statement, and SQLite would parse the list of operations again for each.
     counted_operations = frozenset(list_counted_operations(query))
     periods = [[0, 0] for _ in range(query.periods)]
     callers, operations = Counter[str](), Counter[str]()
     limit = MAX_COUNTERS_PER_QUERY // modules
     since, remaining = 0, limit
-    for slot in _iter_used_slots(database, account, query.time_slots):
-        rows = database.execute(
-            _SELECT_TIME_SLOT_COUNTS, parameters | {"slot": slot, "limit": remaining + 1}
-        ).fetchall()
+    bounds = {"first": query.time_slots[0], "last": query.time_slots[-1], "limit": limit + 1}
+    for slot, rows_of_slot in groupby(database.execute(_SELECT_TIME_SLOT_COUNTS, parameters | bounds), itemgetter(0)):
+        rows = list(rows_of_slot)
         remaining -= sum([row[-1] for row in rows])
         if remaining < 0:
             since = (slot + 1) * TIME_SLOT_DURATION_MS
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
-        for caller, operation, has_error, events, _ in rows:
+        for _, caller, operation, has_error, events, _ in rows:
             # A counter is negative if a change was corrected in the slot after its own.
             if events > 0 and (not query.effects or operation in counted_operations):
                 period[has_error] += events
@@ -149,14 +155,6 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
         keys=keys,
         keys_since=keys_since,
     )
-
-
-def _iter_used_slots(database: sqlite3.Connection, account: int | None, slots: range) -> Iterator[int]:
-    """Yield the slots in which an account has counters, newest first."""
-    bounds = {"account": account, "first": slots[0], "last": slots[-1]}
-    while (slot := database.execute(_SELECT_PREVIOUS_TIME_SLOT, bounds).fetchone()[0]) is not None:
-        yield slot
-        bounds["last"] = slot - 1
 
 
 def _report_event_count_for_one_key(
