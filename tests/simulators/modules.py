@@ -123,7 +123,7 @@ class ModuleHost:
         self.event_log = LogLines()
         self.halted = 0
         self.level = MAX_SUPPORTED_FORMAT_LEVEL
-        """The format level that a coordinator sends to the module when it starts."""
+        """The format level that a coordinator sends to the module when it starts; None if no coordinator runs."""
         self.start()
 
     def start(self) -> None:
@@ -138,7 +138,8 @@ class ModuleHost:
             EventLog(self.event_log, clock),
             trust_anchors=TrustAnchors(key_stores=self.domain.key_stores, partners=PinnedDomains(self.domain)),
         )
-        self.module.vault.permitted_level.raise_to(self.level)
+        if self.level is not None:
+            self.module.vault.permitted_level.raise_to(self.level)
         self.module.resume()
 
     def open_root_slot(self) -> RootSlot:

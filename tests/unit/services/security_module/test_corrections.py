@@ -9,9 +9,15 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.audit.trails import AuditSearch, StoredTrail
 from keystead.core.audit.reading import AuditEntry, AuditFilter, TrailReader
-from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE, apply_corrections
+from keystead.core.audit.unstored_changes import (
+    CORRECTION_WINDOW_MS,
+    MIN_FORMAT_LEVEL_FOR_CORRECTIONS,
+    UNCONFIRMED_CODE,
+    apply_corrections,
+)
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.protocols.module_session import messages
+from keystead.core.protocols.module_session.work import NOT_READY_ERROR_CODE
 from keystead.identifiers import Region
 from keystead.services.security_module.requests import corrections
 from tests.simulators.event_lookup import SECOND_ACCOUNT, EventLookupHost
@@ -187,6 +193,22 @@ def test_no_ticket_is_issued_while_older_modules_may_run(tmp_path: Path) -> None
     domain.hosts[0].start()
     assert FrontEnd(domain).submit_one("CreateKey", b"{}").message is None
     assert read_outcomes(domain.hosts[0], tmp_path) == [""]
+
+
+def test_a_first_change_waits_until_the_module_knows_whether_to_issue_tickets(tmp_path: Path) -> None:
+    domain = ModuleDomain().install_domain_key()
+    host = domain.hosts[0]
+    host.level = None
+    host.start()
+    front_end = FrontEnd(domain)
+    assert front_end.submit_one("GenerateRandom", b'{"NumberOfBytes": 1}').code == ""
+    assert front_end.submit_one("CreateKey", b"{}").code == NOT_READY_ERROR_CODE
+    assert read_outcomes(host, tmp_path) == []
+
+    host.call(messages.UseFormatLevel(MIN_FORMAT_LEVEL_FOR_CORRECTIONS))
+    assert create_key(front_end)
+    host.start()
+    assert create_key(FrontEnd(domain))
 
 
 def test_an_account_finds_and_counts_an_unstored_change_as_one_failure(tmp_path: Path) -> None:

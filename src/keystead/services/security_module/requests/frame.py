@@ -21,6 +21,7 @@ from typing import Final, TypeVar, cast
 
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import DomainState
+from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.context import AuditDataForBatchItems
@@ -313,6 +314,9 @@ class RequestExecutor:
         Encoding wipes the result's secrets, so it is done before the next request runs. A batch request is also
         appended to ``batches``, with the results of its items.
         """
+        if not self._trail.has_confirmations and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
+            # Only the level tells whether the change gets a ticket. Without one, a refused change is recorded as done.
+            self._dependencies.vault.require_format_level(MIN_SUPPORTED_FORMAT_LEVEL)
         result = authorize_and_execute_request(request, now, self._state, self._dependencies, is_time_up)
         if result.uses:
             batches.append((request, result.uses))
