@@ -191,8 +191,8 @@ groups:
         expr: keystead_continuous_backup_host_rolled_back == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has older users or domain documents than its backup target. Revoked access keys may work.'
-          next_step: Restore the newer state, or repeat those changes and run "keystead backup now" (docs/how-to/continuous-backup.md).
+          summary: '{{ $labels.instance }} has older users, domain documents or backup settings than its backup target. Revoked access keys may work.'
+          next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/continuous-backup.md).
 
       - alert: KeysteadAuditDiskFull
         expr: predict_linear(keystead_audit_trail_free_bytes[6h], 7 * 24 * 3600) < 0

@@ -53,7 +53,7 @@ class SealedNotice(msgspec.Struct, frozen=True):
 
 
 class OwnNotices(msgspec.Struct, frozen=True):
-    """What a host remembers of its notices. A revert takes this back too."""
+    """The record of the notices that a host wrote. A revert also reverts this record."""
 
     revision: int = 0
     choices: BackupChoices | None = None

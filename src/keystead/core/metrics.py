@@ -233,7 +233,7 @@ FULL_BACKUP_FAILING_METRIC: Final = _define_backup_metric(
 )
 HOST_ROLLBACK_DETECTED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",
-    "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
+    "1 if the backup target had newer users, domain documents or backup settings; reset by the next full backup",
 )
 ROTATION_IN_PROGRESS_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress"

@@ -459,7 +459,9 @@ def test_status_shows_how_far_back_the_pruned_journal_reaches(cluster_runner):
         report = await journal_reach.read_journal_reach(cluster.database, 5 * 3_600_000)
         assert report.since == "1970-01-01T02:00:00+00:00"
         assert 2000 < report.bytes <= 2500
-        assert journal_reach.describe_journal_reach(report).startswith("holds the key changes of the last 3 h 0 min, ")
+        line = journal_reach.describe_journal_reach(report)
+        assert line.startswith("holds the key changes of the last 3 h 0 min, ")
+        assert line.endswith("(under 1 of 512 MiB)")
 
     cluster_runner(script)
 

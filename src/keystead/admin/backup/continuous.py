@@ -177,7 +177,7 @@ def start_shipping(
         if former is None or former.target != settings.target or is_copy:
             predecessors.require_stopped_predecessors(data, settings)
         if is_directory:
-            earlier = {one.stream_id for one in read_own_notices(data).places if one.target == settings.target}
+            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
             for name in {stream_id, *earlier}:
                 _create_host_backup_directory(Path(settings.target), name, data)
         store.list_numbers(0)

@@ -70,7 +70,7 @@ def read_foreign_origin(data: Path) -> Origin | None:
 
 
 def read_own_notices(data: Path) -> OwnNotices:
-    """Return what this host remembers of its notices; raises OSError."""
+    """Return the record of the notices that this host wrote; raises OSError."""
     return read_state_file(data, state_files.OWN_NOTICES_FILE, OwnNotices) or OwnNotices()
 
 

@@ -116,14 +116,15 @@ def record_choices(data: Path, former: BackupSettings | None, settings: BackupSe
         own = OwnNotices(notice.revision, choices, sealed)
         # This comes first, because the coordinator would take an unknown notice in the target for a revert.
         continuous_files.write_state_file(data, state_files.OWN_NOTICES_FILE, own)
-    credentials = {one.target: one.s3 for one in in_use}
-    for one in own.sealed:
+    credentials = {used.target: used.s3 for used in in_use}
+    for sealed_notice in own.sealed:
+        target = sealed_notice.place.target
         try:
-            _publish(data, one, credentials.get(one.place.target))
+            _publish(data, sealed_notice, credentials.get(target))
         except (OSError, OperatorError, PeerUnavailable) as error:
-            if one.place.target in credentials:  # earlier targets are expected to disappear
+            if target in credentials:  # earlier targets are expected to disappear
                 print_message(
-                    f"cannot record this change in {one.place.target}: {error}",
+                    f"cannot record this change in {target}: {error}",
                     "a host that is reverted to an earlier snapshot may use the old settings: delete those snapshots",
                 )
 

@@ -1,4 +1,4 @@
-"""What ``keystead backup setup`` does on a host whose backup settings were reverted to earlier ones."""
+"""Handles ``keystead backup setup`` on a host whose backup settings were reverted to earlier ones."""
 
 import dataclasses
 from contextlib import suppress
@@ -36,8 +36,8 @@ def drop_outdated_choices(
 ) -> tuple[WriterKeys, BackupPolicy]:
     """Return the settings without anything that operators may have revoked; raises ForbiddenError for such a key.
 
-    Whoever has a backup and its recovery key can forge a notice, so this takes from it only what exposes less or
-    keeps more.
+    Anyone with a backup and its recovery key can forge a notice, so only settings that expose less or keep more are
+    taken from it.
     """
     later = newer.choices
     fingerprint = compute_fingerprint(identity.recipient)

@@ -111,7 +111,7 @@ class Survey(msgspec.Struct, frozen=True):
         reached = 0 if stream.last_segment is None else stream.last_segment.link.number
         known = stream.backups[0].opened.description.predecessors
         resumed = [name for name, number in known.items() if self.last_numbers.get(name, 0) > number]
-        return sorted({*self.find_followers(stream.id, reached), *resumed} - {one.id for one in self.streams})
+        return sorted({*self.find_followers(stream.id, reached), *resumed} - {opened.id for opened in self.streams})
 
 
 def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:

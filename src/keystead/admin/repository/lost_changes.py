@@ -97,7 +97,7 @@ async def check_for_lost_changes(database: Database, data: Path) -> list[Problem
 
 
 async def _suggest_alternative_to_recovery(data: Path, database: Database) -> str | None:
-    """Return what to do instead of a recovery; None if a recovery is the best step."""
+    """Return an alternative to a recovery; None if a recovery is the best step."""
     return recovery_safeguards.suggest_alternative(await recovery_safeguards.build_plan(data, database), data)
 
 

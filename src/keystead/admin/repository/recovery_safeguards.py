@@ -43,7 +43,7 @@ def find_obstacle(plan: RecoveryPlan, data: Path) -> Problem | None:
 
 
 def suggest_alternative(plan: RecoveryPlan, data: Path) -> str | None:
-    """Return what to do instead of a recovery that would be refused, or that would restore less than a backup."""
+    """Return an alternative to a recovery that would be refused, or that would restore less than a backup."""
     if obstacle := find_obstacle(plan, data):
         return f"{obstacle.what}; {obstacle.next_step}"
     if plan.is_complete or not _has_backup_target(data):

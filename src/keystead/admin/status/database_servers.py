@@ -75,7 +75,7 @@ def find_problems(agent: MonitoringReport | None, emergency_mode_until: str = ""
     if agent is None or agent.problem:
         yield Problem(
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
-            f"read journalctl -u 'keystead-database*'; if most hosts are lost for good, see {_FAILOVER_DOCS_PATH}",
+            f"read journalctl -u 'keystead-database*'; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}",
         )
     servers = list_servers(agent)
     standings = {server.standing for server in servers}

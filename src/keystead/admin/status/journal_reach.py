@@ -37,7 +37,7 @@ def describe_journal_reach(report: JournalReport) -> str:
     """Return the line for ``keystead status``."""
     age_ms = report.age_seconds * 1000
     reach = f"holds the key changes of the last {format_elapsed(0, age_ms)}"
-    size = f"{report.bytes // _BYTES_PER_MIB} of {MAX_RETAINED_BYTES // _BYTES_PER_MIB} MiB"
+    size = f"{report.bytes // _BYTES_PER_MIB or 'under 1'} of {MAX_RETAINED_BYTES // _BYTES_PER_MIB} MiB"
     if report.bytes >= _FULL_BYTES and age_ms < RETENTION_MS:
         return f"{reach} only, because it is full ({size}); it cannot recover older changes"
     return f"{reach}, in case the database loses them ({size})"

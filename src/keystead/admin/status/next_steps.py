@@ -170,7 +170,7 @@ def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iter
     if len(names) == 1:
         yield Problem(
             f"{names[0]} is not connected",
-            f"start it, or see docs/how-to/join-hosts.md if it has moved; if it is lost for good: {lost}",
+            f"start it, or see docs/how-to/join-hosts.md if it has moved; if it is permanently lost: {lost}",
         )
     else:
         yield Problem(
@@ -191,7 +191,7 @@ def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path
     name = _format_module_name(module)
     if not module.reachable:
         lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
-        step = f"start it, and read its log if it stops again; only if it is lost for good: {lost}"
+        step = f"start it, and read its log if it stops again; only if it is permanently lost: {lost}"
         yield Problem(f"{name} cannot be reached", step if module.name else "start it")
     elif module.version is None:
         yield Problem(

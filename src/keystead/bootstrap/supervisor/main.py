@@ -160,7 +160,7 @@ async def _start_and_watch_services(
     started_at = loop.time()
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
     banner = format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at)
-    # Before the banner: whoever has seen it can rely on the watchdog to keep restarting the supervisor.
+    # Before the banner: once it is shown, the watchdog must keep restarting the supervisor.
     ready()
     try_print_lines(*banner.split("\n"))
     writers = [watch_backup_requests(location.directory) for location in plan.region_directories]

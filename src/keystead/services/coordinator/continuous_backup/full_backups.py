@@ -119,7 +119,7 @@ class FullBackups:
         if not entries or entries[-1].is_damaged or now < self._next_existence_check:
             return False
         self._next_existence_check = now + EXISTENCE_CHECK_INTERVAL_SECONDS
-        with suppress(KeysteadError, OSError):  # an outage of the target is no loss
+        with suppress(KeysteadError, OSError):  # an unreachable target does not mean that a backup is lost
             return not await run_in_thread(self._open_store(shipper.settings).exists, entries[-1])
         return False
 

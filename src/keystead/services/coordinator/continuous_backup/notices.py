@@ -70,7 +70,7 @@ class NoticeKeeper:
                 with suppress(OSError, PeerUnavailable):  # the directory of an earlier stream may be gone
                     store_notice(self._open_stream(notice.place.stream_id), notice)
         latest = read_latest_notice(self._open_stream(self._place.stream_id), self._place.notice_key, own.revision)
-        # Read the file again, because a command may have written this very notice in the meantime.
+        # Read the file again, because a command may have written this notice in the meantime.
         if latest is not None and self._read_own_notices().is_behind(latest):
             found = NewerNotice(self._place.stream_id, latest)
             if found != self.read_newer_notice():
