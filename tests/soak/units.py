@@ -22,6 +22,7 @@ REPETITION_PARTS = {
 }
 """Long randomized tests. Each part has its own seed, and an equal share of what ``choose_repetitions`` returns."""
 CASE_PARTS = {
+    "acceptance/test_automatic_backups.py": 2,
     "acceptance/test_documents.py": 3,
     "acceptance/test_every_durable_step.py": 2,
     "acceptance/test_mistakes.py": 8,
