@@ -10,7 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Buffer, Channel
+from keystead.core.protocols.module_session import messages
 from keystead.host.system import HostClock
 from tests.simulators.modules import ModuleDomain, ModuleHost, OperatorPeer
 
@@ -100,7 +102,9 @@ def running_process_domain(kind: type[ProcessHost], folder: Path) -> Iterator[Mo
     host = domain.hosts[0]
     assert isinstance(host, ProcessHost)
     try:
-        yield domain.install_domain_key()
+        domain.install_domain_key()
+        host.call(messages.UseFormatLevel(MAX_SUPPORTED_FORMAT_LEVEL))
+        yield domain
     finally:
         for handler in host.handlers:
             handler.on_channel_close()
