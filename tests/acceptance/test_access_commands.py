@@ -147,12 +147,14 @@ def test_import_keeps_other_profiles_and_takes_no_command_from_the_file(run, use
 
 
 def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str, user: str) -> None:
-    assert "nobody has used" in run(f"key who {key}")
+    # While a module's events are late, the command says so instead.
+    wait_until(lambda: "nobody has used" in run(f"key who {key}", None))
     run(f"access grant {user} --key {key} --job encrypt")
     run(f"access import {user}.profile")
     run(f"encrypt --profile {user} --key {key} plain -o message")
     run(f"decrypt --profile {user} message", None)
-    assert json.loads(run(f"key who {key} --json"))["callers"] == [{"name": user, "succeeded": 1, "failed": 1}]
+    expected = [{"name": user, "succeeded": 1, "failed": 1}]
+    wait_until(lambda: json.loads(run(f"key who {key} --json", None))["callers"] == expected)
     for command in ("audit show", "usage"):
         assert "GenerateDataKey" in run(f"{command} --key {key} --principal {user}")
         printed = run(f"{command} --key {key} --principal misspelled")

@@ -40,7 +40,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
-from tests.acceptance.test_continuous_backup import create_ciphertext, require_decrypted, run
+from tests.acceptance.test_continuous_backup import create_ciphertext, require_decrypted, run, wait_until_shipped
 from tests.acceptance.test_continuous_backup_faults import bucket  # noqa: F401 - a fixture
 from tests.integration.test_object_store import ObjectStore
 
@@ -106,6 +106,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> LostHost:
         wait_until(lambda: read_report(data)["restorable"])
         status = read_status_json(data)
         ciphertexts.append(create_ciphertext(service))
+        wait_until_shipped(data)
     secrets = [path.read_bytes() for path in (*data.glob("module-*/root-slot-*"), data / "credentials")]
     shutil.rmtree(data)
     return LostHost(target, key, ciphertexts, result.stderr, status, secrets)

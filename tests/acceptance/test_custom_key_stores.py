@@ -516,7 +516,9 @@ def test_the_key_that_encrypts_key_stores_is_replaced(key_stores: KeyStores) -> 
     key, directory = key_stores.create_key("external keys"), key_stores.service.data / "keystores"
 
     def keys() -> set[bytes]:
-        return {path.read_bytes() for path in directory.glob("key-stores.key*")}
+        while True:
+            with suppress(FileNotFoundError):  # the service removed a file after it was listed
+                return {path.read_bytes() for path in directory.glob("key-stores.key*")}
 
     before = keys()
     ended = run_keystead_command(

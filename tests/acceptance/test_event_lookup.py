@@ -11,6 +11,7 @@ import pytest
 from botocore.config import Config
 
 from keystead.client.client_model import write_model
+from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import Service, running_keystead
 
@@ -43,8 +44,14 @@ def keystead(service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     ).client("keystead", endpoint_url=service.endpoint, config=RETRY_CONFIG)
 
 
+def wait_until_indexed(keystead: Any) -> None:
+    """Return once the reader has caught up with every module, which on a busy machine may take several lookups."""
+    wait_until(lambda: not keystead.lookup_events()["ModulesAway"])
+
+
 def test_an_auditor_reads_every_page(service: Service, keystead: Any) -> None:
     """What was done a moment ago is there already."""
+    wait_until_indexed(keystead)
     kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     for number in range(5):
@@ -69,6 +76,7 @@ def test_a_killed_reader_misses_nothing(service: Service, keystead: Any) -> None
             kms.encrypt(KeyId=arn, Plaintext=b"x")
         reader.kill()
         reader.wait(30)
+    wait_until_indexed(keystead)
     wanted = [{"AttributeKey": "ResourceName", "AttributeValue": arn}]
     pages = keystead.get_paginator("lookup_events").paginate(LookupAttributes=wanted)
     events = [event["EventId"] for page in pages for event in page["Events"]]
@@ -79,7 +87,7 @@ def test_a_lookup_reports_an_unreachable_module(service: Service, keystead: Any)
     """And the answers are complete again once it is back, also if the reader had to build its index again."""
     kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
-    assert keystead.lookup_events()["ModulesAway"] == []
+    wait_until_indexed(keystead)
     module = service.find_process("module-1")
     module.send_signal(signal.SIGSTOP)
     try:
@@ -92,5 +100,6 @@ def test_a_lookup_reports_an_unreachable_module(service: Service, keystead: Any)
         path.unlink()
     reader.kill()
     reader.wait(30)
+    wait_until_indexed(keystead)
     answer = keystead.lookup_events(LookupAttributes=[{"AttributeKey": "ResourceName", "AttributeValue": arn}])
     assert [event["EventName"] for event in answer["Events"]] == ["CreateKey"]

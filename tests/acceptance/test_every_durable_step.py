@@ -32,6 +32,7 @@ from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.failpoint_killer import DEFAULT_MAX_KILLS, FailpointKiller
 from tests.acceptance.observed_modules import read_audit_trails, read_greeting
+from tests.acceptance.probes import wait_until
 from tests.acceptance.recorded_client import RunningService, Worker
 from tests.acceptance.service import count_records_under, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import (
@@ -218,6 +219,8 @@ def run_client_load(roles: RunningService, history: History) -> Iterator[None]:
     working = threading.Thread(target=worker.run, args=(stop,))
     working.start()
     try:
+        # Otherwise kills can follow each other so quickly that no key is ever created.
+        wait_until(lambda: any(call.operation == "CreateKey" and call.answer for call in history.calls))
         yield
     finally:
         stop.set()

@@ -59,7 +59,7 @@ class StoredKeys:
 
     def list_all_aliases(self) -> Any:
         """List all aliases."""
-        return self.kms.list_aliases()
+        return self.kms.list_aliases(Limit=100)
 
     def decrypt_old(self) -> Any:
         """Decrypt a ciphertext of the first version."""

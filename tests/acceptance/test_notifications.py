@@ -59,6 +59,8 @@ def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: 
         roles.kill("module-2")
         changing = operator.submit(DomainOperator(roles).change, AddDomainKey())
         delayed = posted.get(timeout=TIMEOUT_SECONDS)
+        while len(delayed["waiting_for"]) > 1:  # on a busy machine, module-1 may be late too
+            delayed = posted.get(timeout=TIMEOUT_SECONDS)
         assert (delayed["event"], [one["name"] for one in delayed["waiting_for"]]) == (
             "installation_delayed",
             ["module-2"],

@@ -22,7 +22,7 @@ from tests.acceptance.observed_modules import read_audit_trails
 from tests.acceptance.service import Service, running_keystead
 from tests.acceptance.test_chaos import kill_process_tree, list_process_tree
 from tests.acceptance.test_every_durable_step import run_client_load
-from tests.simulators.history import CallOutcome, History
+from tests.simulators.history import History
 from tests.simulators.invariants import check_invariants
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
@@ -99,6 +99,5 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
                 time.sleep(0.1)
         assert domain_operator.read_rotation_status().left == 0
         assert len(domain_operator.state.domain_keys) >= 3
-    assert any(call.fate is CallOutcome.DONE for call in history.calls)
     read_audit_trails(data, history)
     check_invariants(history).require("I1", "I3", "I7", "I9")

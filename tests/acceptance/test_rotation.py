@@ -143,9 +143,8 @@ def test_no_request_fails_while_all_keys_are_rewrapped(tmp_path: Path) -> None:
             moved = rotating.wait_until("resealed", "retired")
             assert moved.done >= KEY_COUNT
             retired = rotating.wait_until("retired")
-            wait_for_load(load, load.done + 50)
+            wait_for_load(load, load.done + 100)
         assert load.failures == []
-        assert load.done > 100
         (old,) = retired.old
         assert rotating.count_wrapped_records(old) == 0
         assert rotating.count_wrapped_records(retired.new or b"") > 2 * KEY_COUNT
@@ -155,7 +154,7 @@ def test_no_request_fails_while_all_keys_are_rewrapped(tmp_path: Path) -> None:
 
 
 def wait_for_load(load: Load, done: int) -> None:
-    """Return once the clients have done this many more operations, or failed."""
+    """Return once the clients have done this many operations, or failed."""
     begun = time.monotonic()
     while load.done < done and not load.failures:
         assert time.monotonic() - begun < TIMEOUT_SECONDS
@@ -282,7 +281,7 @@ def test_a_rotation_continues_with_the_other_module_after_a_kill(small_service: 
     """The killed module takes part again after its restart."""
     small_service.send_command(RotationAction.BEGIN)
     small_service.send_command(RotationAction.THROTTLE, limit=50)
-    small_service.wait_until("resealing")
+    small_service.wait_until("resealing", "resealed", "retired")  # it may end before the limit applies
     small_service.roles.kill("module-1")
     small_service.check_all()
     small_service.roles.start("module-1")

@@ -1,5 +1,6 @@
 """The object store that Keystead starts keeps what it is given, and gives it to nobody without the access key."""
 
+import asyncio
 import http.client
 import socket
 import ssl
@@ -7,7 +8,7 @@ import stat
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, chdir, suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("object store")]
-STARTUP_TIMEOUT_SECONDS = 30.0
+STARTUP_TIMEOUT_SECONDS = 60.0
 OBJECT_CONTENT = b"stored-object-content"
 BUCKET = "bucket-of-somebody"
 HTTP2_SETTINGS_FRAME_TYPE = 4
@@ -39,8 +40,7 @@ class ObjectStore:
 
     def start(self) -> None:
         """Start it, and return once it answers."""
-        with pytest.MonkeyPatch.context() as patched:
-            patched.chdir(self.folder)
+        with chdir(self.folder):
             ports = object_store.choose_ports(Path())
             role = object_store.prepare_object_store(
                 object_store.choose_seaweedfs_build(Path(), None), ports, HostClock().now(), SystemRandomness()
@@ -50,6 +50,8 @@ class ObjectStore:
             self.process = subprocess.Popen(
                 role.arguments, cwd=self.folder, env=role.environment, stdout=log, stderr=log, umask=0o077
             )
+        with chdir(self.folder):
+            asyncio.run(asyncio.wait_for(object_store.wait_until_usable(ports), STARTUP_TIMEOUT_SECONDS))
         self.port = ports[0]
         identifier, secret = (self.folder / OBJECT_STORE_KEY_FILE).read_text().split()
         self.client: Any = boto3.client(
