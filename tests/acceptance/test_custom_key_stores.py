@@ -254,7 +254,9 @@ def list_token_labels(world: KeyStores) -> set[str]:
     """Return the names of the keys in the token, of which the service may destroy one meanwhile."""
     while True:
         with suppress(ObjectHandleInvalid), open_token_session(world) as session:
-            return {key[Attribute.LABEL] for key in session.get_objects({Attribute.CLASS: ObjectClass.SECRET_KEY})}
+            # An unfinished search would outlive the session, and fail when it is collected.
+            keys = list(session.get_objects({Attribute.CLASS: ObjectClass.SECRET_KEY}))
+            return {key[Attribute.LABEL] for key in keys}
 
 
 def test_shredding_a_kms_key_destroys_its_key_in_the_hsm(key_stores: KeyStores) -> None:
