@@ -1,12 +1,14 @@
 """A real PostgreSQL server for tests. It listens on a Unix socket in a directory of its own, and ends with the test."""
 
+import atexit
 import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from itertools import count
 from pathlib import Path
-from shutil import disk_usage, rmtree
+from shutil import chown, disk_usage, rmtree
 from tempfile import mkdtemp
 
 import psutil
@@ -14,7 +16,7 @@ import psutil
 USER = "postgres" if os.geteuid() == 0 else None
 """The server refuses to run as root; Debian's package makes this user."""
 _numbers = count()
-_MEMORY_DIRECTORY = "/dev/shm"  # noqa: S108 - for mkdtemp
+_MEMORY_DIRECTORY = Path("/dev/shm")  # noqa: S108 - for mkdtemp
 _MIN_FREE_MEMORY_BYTES = 2 << 30
 
 
@@ -34,7 +36,9 @@ class PostgresqlServer:
     def run(self, program: str, *arguments: str) -> None:
         """Run one of the server's programs to its end."""
         command = [find_program_directory() / program, *arguments]
-        subprocess.run(command, user=USER, cwd=self.directory, check=True, stdout=subprocess.DEVNULL)
+        # With its own option for the user, subprocess would fork this large process instead of using vfork.
+        as_user = ["setpriv", "--reuid", USER] if USER else []
+        subprocess.run([*as_user, *command], cwd=self.directory, check=True, stdout=subprocess.DEVNULL)
 
     def start(self, *settings: str) -> None:
         """Start, and return when connections are accepted."""
@@ -62,10 +66,7 @@ class PostgresqlServer:
     @contextmanager
     def run_standby(self, *settings: str, source: str = "") -> Iterator["PostgresqlServer"]:
         """Run a standby of this server within the block, which reaches it at the address ``source`` if there is one."""
-        directory = Path(mkdtemp(prefix="keystead-standby-", dir=self.directory.parent))
-        if USER is not None:
-            subprocess.run(["chown", USER, directory], check=True)
-        standby = PostgresqlServer(directory)
+        standby = PostgresqlServer(_create_directory("keystead-standby-", self.directory.parent))
         primary = f"host={source or self.directory} user=keystead application_name=standby"
         try:
             standby.run(
@@ -132,17 +133,33 @@ class PostgresqlServer:
         self.run("createdb", "-h", str(self.directory), "-U", "keystead", "-T", template, "--strategy=file_copy", name)
 
 
+def _create_directory(prefix: str, parent: Path | None) -> Path:
+    directory = Path(mkdtemp(prefix=prefix, dir=parent))
+    if USER is not None:
+        chown(directory, USER)
+    return directory
+
+
+def _find_memory_directory() -> Path | None:
+    return _MEMORY_DIRECTORY if disk_usage(_MEMORY_DIRECTORY).free >= _MIN_FREE_MEMORY_BYTES else None
+
+
+@cache
+def _create_template_cluster() -> Path:
+    """Return the data directory of a server that never runs. Copying it is much quicker than ``initdb``."""
+    template = PostgresqlServer(_create_directory("keystead-template-", _find_memory_directory()))
+    atexit.register(template.stop_and_remove)
+    template.run("initdb", "-D", str(template.data), "-U", "keystead", "-A", "trust", "-N", "-E", "UTF8", "--locale=C")
+    return template.data
+
+
 @contextmanager
 def running_server(*settings: str) -> Iterator[PostgresqlServer]:
     """Run a new server within the block. Without settings, fsync is off and its files may be in memory."""
     # Each database has 300 files. Without fsync, putting them on a disk would take long and show nothing.
-    is_in_memory = not settings and disk_usage(_MEMORY_DIRECTORY).free >= _MIN_FREE_MEMORY_BYTES
-    directory = Path(mkdtemp(prefix="keystead-postgresql-", dir=_MEMORY_DIRECTORY if is_in_memory else None))
-    if USER is not None:
-        subprocess.run(["chown", USER, directory], check=True)
-    server = PostgresqlServer(directory)
+    server = PostgresqlServer(_create_directory("keystead-postgresql-", None if settings else _find_memory_directory()))
     try:
-        server.run("initdb", "-D", str(server.data), "-U", "keystead", "-A", "trust", "-N", "-E", "UTF8", "--locale=C")
+        subprocess.run(["cp", "--archive", _create_template_cluster(), server.data], check=True)
         server.start(*(settings or ("fsync=off",)))
         yield server
     finally:
