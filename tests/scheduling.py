@@ -26,7 +26,8 @@ def compute_position(item: pytest.Item) -> tuple[int, bool, float]:
     directory = get_directory(item)
     rank = DIRECTORY_ORDER.index(directory) if directory in DIRECTORY_ORDER else -1
     if directory in IN_MEMORY_DIRECTORIES:
-        return rank, False, 0
+        # A file that waits for processes would otherwise leave a core idle at the end.
+        return rank, item.get_closest_marker("slow") is None, 0
     is_late = not SHARED_INSTALLATIONS.isdisjoint(item.fixturenames)
     if is_grouped(item):
         return rank, True, -inf
