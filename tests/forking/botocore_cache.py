@@ -1,16 +1,20 @@
-"""Saves each new botocore session from reading the lists of all AWS endpoints and services, which is most of its cost.
+"""Saves each new botocore session from working through the lists of all AWS endpoints, services and event names.
 
 The caches serve this process and its forks.
 """
 
+from functools import cache
 from pathlib import Path
 
+from botocore.hooks import EventAliaser
 from botocore.loaders import JSONFileLoader, Loader
+from botocore.session import Session
 
 
 def install_caches() -> None:
     _cache_endpoints()
     _cache_service_names()
+    _cache_event_names()
 
 
 def _cache_endpoints() -> None:
@@ -32,3 +36,9 @@ def _cache_service_names() -> None:
         return sorted({*list_services(builtin, type_name), *list_services(others, type_name)})
 
     Loader.list_available_services = list_cached_services
+
+
+def _cache_event_names() -> None:
+    rename_event = cache(EventAliaser(None)._alias_event_name)  # noqa: SLF001 - there is no public method
+    EventAliaser._alias_event_name = staticmethod(rename_event)  # noqa: SLF001
+    Session()  # fills the cache before any fork

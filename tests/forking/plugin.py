@@ -1,9 +1,11 @@
 """A pytest plugin that decides which starts of Keystead go through the fork server."""
 
 import os
+from functools import cache
 
 import pytest
 
+from keystead.cli import app
 from tests.forking.botocore_cache import install_caches
 from tests.forking.programs import NO_FORKING, Forking, use_forking
 
@@ -17,6 +19,7 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     install_caches()
+    app.build_cli = cache(app.build_cli)
 
 
 def choose_forking(node) -> Forking:
