@@ -9,11 +9,12 @@ import json
 import os
 import queue
 import signal
+import sqlite3
 import subprocess
 import threading
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
@@ -113,6 +114,19 @@ def modify_repository(data: Path, *changes: tuple[str, Sequence[Value]]) -> None
             await database.write(change)
 
     asyncio.run(write())
+
+
+def is_repository_locked(data: Path) -> bool:
+    """Return whether a process holds SQLite's write lock, as one does that was stopped while it renewed a lease."""
+    repository = locate_repository(data)
+    if is_postgresql_url(repository):
+        return False
+    with closing(sqlite3.connect(repository)) as connection:
+        try:
+            connection.execute("BEGIN IMMEDIATE")
+        except sqlite3.OperationalError:
+            return True
+    return False
 
 
 def lose_repository(data: Path) -> None:

@@ -11,7 +11,14 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
-from tests.acceptance.service import Service, query_repository, run_keystead_command, running_keystead
+from tests.acceptance.probes import wait_until
+from tests.acceptance.service import (
+    Service,
+    is_repository_locked,
+    query_repository,
+    run_keystead_command,
+    running_keystead,
+)
 from tests.acceptance.test_chaos import SEED, kill_process_tree, list_process_tree, run_load
 from tests.acceptance.test_regions import FAR, NEAR
 from tests.forking.programs import allow_forked_services
@@ -78,6 +85,18 @@ def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -
         assert {one["state"] for one in report["modules"]} == {"live"}
 
 
+def _wait_for_stopped_coordinator(service: Service, region: Path) -> None:
+    """Return once the failpoint has stopped the coordinator at a moment when it blocks no other writer."""
+    while True:
+        (stopped,) = wait_until(
+            lambda: [one for one in list_process_tree(service) if one.status() == psutil.STATUS_STOPPED]
+        )
+        if not is_repository_locked(region):
+            return
+        stopped.kill()  # its successor stops at the same place
+        stopped.wait()
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.real_processes
 def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> None:
@@ -91,8 +110,7 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
             key = service.create_client(region).create_key()["KeyMetadata"]["KeyId"]
             sealed_there[region] = service.create_client(region).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
         _run_rotation_command(data / places[FAR], "begin")
-        while not any(one.status() == psutil.STATUS_STOPPED for one in list_process_tree(service)):
-            time.sleep(0.05)
+        _wait_for_stopped_coordinator(service, data / places[FAR])
         service.create_client(FAR).create_key()  # under the new domain key; the other one still rests under the former
         needed = {region: _create_backup(data / place, tmp_path / region) for region, place in places.items()}
         assert {region: len(keys) for region, keys in needed.items()} == {NEAR: 1, FAR: 2}

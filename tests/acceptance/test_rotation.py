@@ -18,7 +18,7 @@ from keystead.errors import PeerUnavailable, RotationDenied
 from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
-from tests.acceptance.service import count_records_under, modify_repository, run_keystead_command
+from tests.acceptance.service import count_records_under, is_repository_locked, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import TIMEOUT_SECONDS, ServiceProcesses, running_services
 from tests.effort import choose_repetitions
 
@@ -226,6 +226,10 @@ def test_changes_during_rewrapping_are_not_overwritten(small_service: RotatingSe
     small_service.roles.start("coordinator", "before-resealing:stop")
     small_service.send_command(RotationAction.BEGIN)
     small_service.roles.wait_until_stopped("coordinator")
+    while is_repository_locked(small_service.roles.data):
+        small_service.roles.kill("coordinator")
+        small_service.roles.start("coordinator", "before-resealing:stop")
+        small_service.roles.wait_until_stopped("coordinator")
     first, second, third = sorted(small_service.keys)[:3]  # of the first page
     changes: tuple[Callable[[RotatingService, str], None], ...] = (_update_description, _rotate_key, _schedule_deletion)
     for change, key in zip(changes, (first, second, third), strict=True):
