@@ -12,8 +12,8 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from math import inf
 from pathlib import Path
 from typing import Final, cast
@@ -230,10 +230,10 @@ class UnixNetwork:
 
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
         """Connect; raises PeerUnavailable if no process listens at the address, or this user may not connect."""
-        path = parse_socket_path(address)
         channel = UnixChannel(handler, own_user_only=self._own_user_only)
         try:
-            await asyncio.get_running_loop().create_unix_connection(lambda: channel, str(path))
+            with _shorten_socket_path(address) as path:
+                await asyncio.get_running_loop().create_unix_connection(lambda: channel, path)
         except OSError as error:
             raise PeerUnavailable(f"nobody can be reached at {address}: {error.strerror}") from None
         if channel.is_other_user:
@@ -281,9 +281,7 @@ class BoundSocket:
 
 def parse_socket_path(address: str) -> Path:
     """Return the path in a ``unix:`` address; raises UsageError, or OperatorError if the path is too long."""
-    path = address.removeprefix(UNIX_ADDRESS_SCHEME)
-    if path == address or not path:
-        raise UsageError(f"{address} is not a Unix socket address", "use the format unix:PATH")
+    path = _remove_scheme(address)
     if len(os.fsencode(path)) > _MAX_SOCKET_PATH_BYTES:
         raise OperatorError(
             f"the path {path} is too long for a socket",
@@ -292,18 +290,50 @@ def parse_socket_path(address: str) -> Path:
     return Path(path)
 
 
+def _remove_scheme(address: str) -> str:
+    path = address.removeprefix(UNIX_ADDRESS_SCHEME)
+    if path == address or not path:
+        raise UsageError(f"{address} is not a Unix socket address", "use the format unix:PATH")
+    return path
+
+
+@contextmanager
+def _shorten_socket_path(address: str) -> Iterator[str]:
+    """Yield a path to an existing socket that is short enough to connect to; raises OSError.
+
+    Services listen at paths relative to the data directory, whose own path can have any length.
+    """
+    path = _remove_scheme(address)
+    if len(os.fsencode(path)) <= _MAX_SOCKET_PATH_BYTES:
+        yield path
+        return
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        yield f"/proc/self/fd/{descriptor}"
+    finally:
+        os.close(descriptor)
+
+
+def _try_to_connect(probe: socket.socket, address: str) -> int | None:
+    """Connect without waiting, and return the error number; 0 after success."""
+    probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
+    try:
+        with _shorten_socket_path(address) as path:
+            return probe.connect_ex(path)
+    except OSError as error:
+        return error.errno
+
+
 def is_listening(address: str) -> bool:
     """Return whether a process listens at an address, even one that is too busy to accept the connection."""
     with socket.socket(socket.AF_UNIX) as probe:
-        probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
-        return probe.connect_ex(str(parse_socket_path(address))) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
+        return _try_to_connect(probe, address) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
 
 
 def find_listening_process(address: str) -> int | None:
     """Return the ID of the process that listens at an address; None if there is none that this process can see."""
     with socket.socket(socket.AF_UNIX) as probe:
-        probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
-        if probe.connect_ex(str(parse_socket_path(address))):
+        if _try_to_connect(probe, address) != 0:
             return None
         credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
     return PeerCredentials(*_PEER_CREDENTIALS_STRUCT.unpack(credentials)).pid or None

@@ -5,7 +5,7 @@ import os
 import socket
 import stat
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import chdir, suppress
 from pathlib import Path
 from shutil import rmtree
 from typing import Any
@@ -21,6 +21,8 @@ from keystead.transport.unix import (
     PeerCredentials,
     UnixChannel,
     UnixNetwork,
+    find_listening_process,
+    is_listening,
     list_worker_addresses,
     make_worker_address,
     remove_extra_worker_sockets,
@@ -358,6 +360,26 @@ def test_an_invalid_address_is_a_configuration_error(address: str) -> None:
 
 async def _listen(address: str) -> None:
     await UnixNetwork().listen(address, Recorder)
+
+
+def test_a_socket_in_a_directory_with_a_long_path_is_reached(run: Run, tmp_path: Path) -> None:
+    """Services listen relative to the data directory, but commands connect from anywhere."""
+    directory = tmp_path / ("x" * 120)
+    directory.mkdir()
+    address = f"unix:{directory}/a.sock"
+
+    async def connect() -> None:
+        with pytest.raises(PeerUnavailable, match="No such file"):
+            await UnixNetwork().connect(address, Recorder())
+        assert (is_listening(address), find_listening_process(address)) == (False, None)
+        with chdir(directory):
+            listener = await UnixNetwork().listen("unix:a.sock", Recorder)
+        (await UnixNetwork().connect(address, Recorder())).close()
+        assert (is_listening(address), find_listening_process(address)) == (True, os.getpid())
+        with chdir(directory):
+            await listener.close()
+
+    run(connect())
 
 
 def test_a_missing_directory_is_reported(tmp_path: Path) -> None:
