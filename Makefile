@@ -51,7 +51,7 @@ test: system-packages development $(CLIENTS)/.installed ## run the linters and a
 	$(PYTEST) -n 4 -m "not soak" $(addprefix --ignore=,$(API_COVERAGE_TESTS) $(SOAK_ONLY_TESTS))
 
 # setpriv ends the soak if make gets SIGKILL, which make cannot forward.
-soak: soak-options soak-setup ## run the long tests that have not passed on this source, stalest first; needs root; MINUTES=60 UNITS="hosts/ fuzzing/"
+soak: soak-options soak-setup ## run the long tests that have not passed on this source, stalest first; needs root, and first installs their programs; MINUTES=60 JOBS=2 UNITS="hosts/ fuzzing/"
 	@PATH="$(CURDIR)/$(SOAK_PROGRAMS)/bin:$$PATH" exec setpriv --pdeathsig KILL $(BIN)/python -m tests.soak run $(SOAK_OPTIONS)
 
 soak-status: development ## list the units of make soak, and which of them have passed on this source; UNITS="hosts/"

@@ -25,6 +25,7 @@ CONFLICTING_VARIABLES = (
     "PYTEST_ADDOPTS",
 )
 INTERRUPTED_STATUS = 130
+USAGE = 'make soak [UNITS="hosts/ fuzzing/"] [MINUTES=60] [TIMES=1] [JOBS=2] [SEED=123] [RECORD=file]'
 
 
 def parse_count(text):
@@ -34,7 +35,7 @@ def parse_count(text):
 
 
 def parse_options():
-    parser = argparse.ArgumentParser("python -m tests.soak", description=__doc__)
+    parser = argparse.ArgumentParser("make soak", usage=USAGE, description=__doc__)
     parser.add_argument("command", choices=["run", "status"])
     parser.add_argument("units", nargs="*", help="names of units, or parts of names")
     parser.add_argument("--minutes", type=parse_count, default=inf, help="stop after this time")

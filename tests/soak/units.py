@@ -171,6 +171,7 @@ def select_units(units: list[Unit], words: list[str]) -> list[Unit]:
     for word in set(words) - names:
         matches = {name for name in names if word in name}
         if not matches:
-            raise LookupError(f"no unit has {word!r} in its name: make soak-status lists the units")
+            groups = " ".join(sorted({f"{name.partition('/')[0]}/" for name in names if "/" in name}))
+            raise LookupError(f"no unit has {word!r} in its name: make soak-status lists the units of {groups}")
         selected |= matches
     return [unit for unit in units if not words or unit.name in selected]

@@ -157,7 +157,7 @@ def test_units_are_selected_by_name_or_by_a_part_of_it():
     assert units.select_units(found, []) == found
     assert units.select_units(found, ["test_b"]) == found[:2]
     assert units.select_units(found, ["a/test_b.py"]) == found[:1]
-    with pytest.raises(LookupError, match="typo"):
+    with pytest.raises(LookupError, match=r"typo.* a/"):
         units.select_units(found, ["c", "typo"])
 
 
