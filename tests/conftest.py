@@ -18,8 +18,9 @@ GC_THRESHOLD_OBJECTS = 100_000
 
 # Both limits measure time, so they would fail tests on a busy machine.
 _UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile("default", _UNTIMED, max_examples=30)
-settings.register_profile("quick", _UNTIMED, max_examples=15)
+# Only the soak searches for new examples, so that a rare one does not fail an unrelated change.
+settings.register_profile("default", _UNTIMED, max_examples=30, derandomize=True)
+settings.register_profile("quick", _UNTIMED, max_examples=15, derandomize=True)
 settings.register_profile("soak", _UNTIMED, max_examples=1_000 * max(SOAK_MULTIPLIER, 1))
 settings.load_profile("soak" if SOAK_MULTIPLIER else "default")
 

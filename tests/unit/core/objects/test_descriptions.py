@@ -16,12 +16,15 @@ VALUES = st.text(st.characters(exclude_categories=["Cc", "Cs"]), max_size=20)
 
 @given(st.dictionaries(NAMES, VALUES))
 @example({"content-type": "", "x-amz-meta-a": "\u00a0"})
+@example({"content-type": " "})
 def test_a_sealed_description_round_trips(headers):
     """Characters are bytes on the way there, and text on the way back.
 
-    Outer spaces may be lost, and empty headers, which are remembered. Some object stores choose a missing content type.
+    HTTP drops outer spaces in both directions. Empty headers may be lost, so they are remembered.
+    Some object stores choose a missing content type.
     """
-    sent = parse_object_metadata_headers({name: value.encode().decode("latin-1") for name, value in headers.items()})
+    received = {name: value.encode().decode("latin-1").strip(" \t") for name, value in headers.items()}
+    sent = parse_object_metadata_headers(received)
     returned = {name.title(): value.encode("latin-1").decode().strip(" \t") for name, value in sent.items()}
     returned = {name: value for name, value in returned.items() if value} | {"Cache-Control": "private"}
     returned.setdefault("Content-Type", "text/plain")
