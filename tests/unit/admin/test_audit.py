@@ -377,9 +377,18 @@ def test_a_report_on_a_broken_trail_fails(shell: Shell, data: Path) -> None:
     assert run_cli(["usage", "--data", str(data)]) == ExitStatus.FAILED
 
 
-def test_an_empty_archive_does_not_pass_verification(shell: Shell, tmp_path: Path) -> None:
-    (tmp_path / "empty").mkdir()
-    assert "no audit trail" in shell("verify", "--archive", str(tmp_path / "empty"), ending=ExitStatus.NOT_FOUND)
+def test_an_empty_archive_fails_verification_unless_the_local_trails_are_whole(shell, data, tmp_path, capsys) -> None:
+    archive = tmp_path / "empty"
+    archive.mkdir()
+    assert run_cli(["audit", "verify", "--archive", str(archive), "--data", str(data)]) == ExitStatus.DONE
+    assert "warning: there is no audit trail in the archive" in capsys.readouterr().err
+
+    (data / "module-1" / "audit" / "1.log").unlink()
+    assert "no audit trail" in shell("verify", "--archive", str(archive), ending=ExitStatus.NOT_FOUND)
+
+    for file in data.glob("*/audit/*.log"):
+        file.unlink()
+    assert "no audit trail" in shell("verify", "--archive", str(archive), ending=ExitStatus.NOT_FOUND)
 
 
 @pytest.mark.parametrize("operation", ["backup-add-recipient", "repository-accept-loss"])

@@ -418,7 +418,6 @@ def verify_trails(
     digests = frozenset(map(_parse_head_digest, heads))
     ends = () if directories else _read_trail_checkpoints(source.data)
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
-    _require_archived_files(trails, archive)
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
     has_documents = source.directory is not None or not (
@@ -429,6 +428,8 @@ def verify_trails(
         _verify_trail(trail, states)
     for end in ends:
         _check_not_truncated(trails, end)
+    if archive and not any(trail.is_archived for trail in trails):
+        _report_empty_archive(trails, archive)
     reports = list(map(_build_report, trails))
     if as_json:
         terminal.print_json(reports)
@@ -445,13 +446,13 @@ def verify_trails(
     return terminal.ExitStatus.DONE
 
 
-def _require_archived_files(trails: Sequence[StoredTrail], archive: str) -> None:
-    """Raise NotFoundError if an archive was named, but verifying would read nothing from it."""
-    if archive and not any(trail.is_archived for trail in trails):
-        raise NotFoundError(
-            f"there is no audit trail in the archive {archive}",
-            "use the value of --audit-archive; the archiver copies new records within about a minute",
-        )
+def _report_empty_archive(trails: Sequence[StoredTrail], archive: str) -> None:
+    """Raise NotFoundError, or only warn if all trails begin in local files, as they do while an archiver is new."""
+    problem = f"there is no audit trail in the archive {archive}"
+    advice = "use the value of --audit-archive; the archiver copies new records within about a minute"
+    if max((trail.first_part for trail in trails), default=0) != 1:
+        raise NotFoundError(problem, advice)
+    terminal.print_message(f"warning: {problem}, so only the local files were read", advice)
 
 
 def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
