@@ -45,7 +45,6 @@ OBJECT_STORE_URL = f"http://{CLIENT_ADDRESS}:{object_store.PORT}"
 OBJECT_STORE_CREDENTIALS = f"{object_store.ACCESS_KEY}\n{object_store.SECRET}\n"
 STORAGE_PORT = 7680
 BUILTIN_DATABASE_OPTIONS = " --own-database --name host-a --address host-a.example:7601"
-COORDINATOR_DROP_INS = "/etc/systemd/system/keystead-coordinator.service.d"
 RENEWAL_DOCS_SECTION = ("tls.md", "Renew the certificate")
 
 
@@ -203,14 +202,9 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
 
 
 def test_a_host_gets_an_event_reader_later(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After both of their starts, the modules serve before the coordinator has told them the format level."""
-    host = site.create_machine("host-a")
-    host.run(f"mkdir {COORDINATOR_DROP_INS}")
-    host.write(f"{COORDINATOR_DROP_INS}/late.conf", "[Unit]\nConditionPathExists=/run/may-coordinate\n")
-    site.type_command(host, pages.read_commands("systemd.md", "systemd")[0] + PUBLIC_LISTEN_OPTIONS)
-    site.add_serving_host(host)
+    """After their restart, the modules serve before the coordinator has told them the format level."""
+    host = set_up_host(site)
     old = Ciphertext(site)
-    host.run("touch /run/may-coordinate && systemctl start keystead-coordinator")
     wait_for_status(host, "2, 2 of them live")
     host.run("systemctl stop keystead-coordinator")
     _, setting_up = pages.read_blocks("audit-trail.md", "Let accounts look up their events")

@@ -284,7 +284,11 @@ class RequestExecutor:
                 )
                 if outcome.code != NOT_READY_ERROR_CODE:
                     return located, outcome
-            raise build_throttling_error()
+            raise errors.ServiceError(
+                "ThrottlingException",
+                "No security module was ready for this request in time: they are generating key pairs, or have started "
+                "and wait for the coordinator. Try again. If this continues, ask an operator to run keystead status.",
+            )
         finally:
             self._waiting[account] -= 1
             if not self._waiting[account]:

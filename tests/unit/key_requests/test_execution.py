@@ -152,6 +152,16 @@ def test_retrying_a_part_of_a_batch_does_not_repeat_earlier_parts() -> None:
     simulate(story, 1)
 
 
+def test_a_module_that_does_not_become_ready_is_not_blamed_on_the_request_rate() -> None:
+    async def script(at: FrontEnd) -> None:
+        at.modules.answer = lambda item: make_failure(item, NOT_READY_ERROR_CODE)
+        answered = await at.call("CreateKey", b"{}")
+        assert answered.error[1] == "ThrottlingException"
+        assert b"wait for the coordinator" in answered.body
+
+    run_with_front_end(script)
+
+
 def test_an_error_ends_a_batch() -> None:
     """Results without the others would not tell the client which are missing."""
 
