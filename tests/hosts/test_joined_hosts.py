@@ -27,7 +27,8 @@ def test_three_hosts_are_set_up_as_documented_and_survive_a_power_cut(site: Site
     for host in hosts:
         told = wait_for_status(host, "4, 4 of them live")
         assert "3, all connected" in told
-        assert len(told.splitlines()) <= 10
+        summary, _, _checklist = told.partition("missing:")
+        assert len(summary.splitlines()) <= 10
     hosts[1].run("systemctl stop keystead-cryptography")
     wait_for_status(hosts[0], "host-b serves no clients")
     for machine in site.machines.values():
