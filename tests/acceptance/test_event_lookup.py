@@ -18,7 +18,7 @@ from tests.acceptance.service import Service, running_keystead
 RETRY_CONFIG = Config(retries={"mode": "standard", "max_attempts": 10})
 """For requests that arrive while a process starts again."""
 pytestmark = [
-    pytest.mark.real_processes,
+    pytest.mark.real_processes("events", "module-1"),
     pytest.mark.slow,
     pytest.mark.xdist_group("event lookup"),
 ]

@@ -24,8 +24,8 @@ from tests.simulation.slow_repository import SlowRepository
 from tests.simulators.invariants import check_invariants
 from tests.simulators.loop import HorizonPassed
 
-SEEDS = (*range(1, 7), 26)
-"""Histories to try until one of them shows the mistake. Only the last shows a stale cache."""
+SEEDS = (1, 26, *range(2, 7))
+"""Histories to try until one of them shows the mistake. Only 26 shows a stale cache."""
 
 Break = Callable[[pytest.MonkeyPatch], None]
 
