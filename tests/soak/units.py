@@ -17,7 +17,7 @@ REPETITION_PARTS = {
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 7,
     "operators/test_histories.py::test_random_histories": 6,
     "properties/test_domain_life.py::test_random_histories_keep_the_domain_consistent_and_able_to_change": 4,
-    "simulation/test_changing_objects.py::test_concurrent_object_changes_are_linearizable": 2,
+    "simulation/test_changing_objects.py::test_concurrent_object_changes_are_linearizable": 4,
     "simulation/test_random_histories.py::test_invariants_hold_in_new_random_histories": 4,
 }
 """Long randomized tests. Each part has its own seed, and an equal share of what ``choose_repetitions`` returns."""
