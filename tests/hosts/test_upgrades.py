@@ -216,9 +216,15 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
         assert_responses_are_unchanged(released, SimpleNamespace(endpoint="http://127.0.0.1:7600"), calls)
 
 
-def test_the_database_gets_another_major_version(site: Site) -> None:
+@pytest.fixture(scope="module")
+def newer_postgresql() -> Path:
+    """Its scope lets it download before ``site`` moves the test into an isolated network."""
+    return images.install_newer_postgresql()
+
+
+def test_the_database_gets_another_major_version(site: Site, newer_postgresql: Path) -> None:
     """No role restarts."""
-    newer = subprocess.check_output(["tar", "--create", "--directory", images.install_newer_postgresql(), "."])
+    newer = subprocess.check_output(["tar", "--create", "--directory", newer_postgresql, "."])
     database, host = site.start_database(), site.create_machine("host-a")
     joining.create_domain(site, host)
     old, started = Ciphertext(site), host.run("pgrep keystead")
