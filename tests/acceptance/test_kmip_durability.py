@@ -141,7 +141,9 @@ def test_another_host_serves_the_objects_of_a_lost_host_and_a_backup_restores_th
         on_second = on_first._replace(port=ports[second])
         assert retry_until_success(lambda: read_all_objects(on_second)) == objects
 
-        revoked = add_client_on_host(second, "revoked", folder / "revoked")._replace(authority=on_first.authority)
+        # The command asks for a retry until the new host has fetched the identity store's key.
+        revoked = retry_until_success(lambda: add_client_on_host(second, "revoked", folder / "revoked"))
+        revoked = revoked._replace(authority=on_first.authority)
         wait_until(lambda: not is_rejected(revoked._replace(port=ports[first])))
         run_json_command("kmip", "revoke", "revoked", "--all", "--data", str(first.state))
         wait_until(lambda: is_rejected(revoked))
