@@ -158,10 +158,9 @@ class DomainOperator:
 
     async def _install_token(self, token: bytes, timeout_seconds: float | None) -> None:
         me = self.roles.load_operator()
+        request = sign_request_to_install_token(token, me.operator, me.key)
         async with asyncio.timeout(timeout_seconds):
-            await install_domain_token(
-                UnixNetwork(), self.roles.coordinator, sign_request_to_install_token(token, me.operator, me.key)
-            )
+            await install_domain_token(UnixNetwork(), self.roles.coordinator, request, timeout_seconds=TIMEOUT_SECONDS)
 
     def _make_approved_request(self, change: DomainChange) -> bytes:
         directory, me = self.directory, self.roles.load_operator()

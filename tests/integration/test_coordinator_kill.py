@@ -43,6 +43,11 @@ def format_socket_address(name: str) -> str:
     return f"unix:{name}.sock"
 
 
+async def install(request: InstallDomainTokenRequest) -> None:
+    """Install a token. On a busy machine, the coordinator's start takes longer than the client waits by default."""
+    await install_domain_token(UnixNetwork(), format_socket_address(COORDINATOR), request, timeout_seconds=None)
+
+
 class Host:
     """The processes of one host, in the working directory."""
 
@@ -91,12 +96,16 @@ class Host:
         )
         Path(f"{name}.toml").write_text(dump(configuration))
 
+    def create_client(self, name: str) -> ModuleClient:
+        """Return a client that waits for the module's start, however long it takes."""
+        return ModuleClient(UnixNetwork(), format_socket_address(name), self.randomness, timeout_seconds=None)
+
     async def set_up(self) -> None:
         """Found the domain and start every process."""
         for name in MODULES:
             self.configure_module(name)
             self.start(name)
-        clients = {name: ModuleClient(UnixNetwork(), format_socket_address(name), self.randomness) for name in MODULES}
+        clients = {name: self.create_client(name) for name in MODULES}
         async with keep_connected(*clients.values()):
             genesis = await create_domain(clients, (self.founder, self.carrier), self.pin, HostClock(), self.randomness)
         publish_genesis_document(HostDisk(Path("domain")), genesis)
@@ -113,7 +122,7 @@ class Host:
         )
         ada = self.founder.to_operator().id
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada, self.founder.key),))
-        client = ModuleClient(UnixNetwork(), format_socket_address(MODULES[0]), self.randomness)
+        client = self.create_client(MODULES[0])
         async with keep_connected(client):
             answer = await client.send_admin_request(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
         assert isinstance(answer, DomainTokenResponse)
@@ -135,14 +144,14 @@ class Host:
         """Request a version, kill a process meanwhile, and wait until every member has installed the version."""
         before = await self.fetch_installed_version()
         request = await self.make_install_request()
-        asking = asyncio.create_task(install_domain_token(UnixNetwork(), format_socket_address(COORDINATOR), request))
+        asking = asyncio.create_task(install(request))
         await asyncio.sleep(self.dice.uniform(0, 0.08))
         victim = self.dice.choice((COORDINATOR, *MODULES))
         self.kill(victim)
         self.start(victim)
         with suppress(PeerUnavailable):
             await asking
-        await install_domain_token(UnixNetwork(), format_socket_address(COORDINATOR), request)
+        await install(request)
         assert await self.fetch_installed_version() == before + 1
 
 
