@@ -242,6 +242,16 @@ def test_a_limit_on_sizes_or_versions_is_applied_or_refused(store, target, membe
         assert [size for *_, size in versions] == kept_sizes
 
 
+def test_a_rule_with_an_empty_prefix_and_tags_is_read_back(target):
+    tags = [{"Key": "state", "Value": "draft"}, {"Key": "team", "Value": "a b"}]
+    selection = {"And": {"Prefix": "", "Tags": tags}}
+    rule = {"ID": "drafts", "Status": "Enabled", "Filter": selection, EXPIRE: {"Date": FUTURE_DATES[0]}}
+    with closing(History(target)) as history:
+        history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
+        (listed,) = history.call("get_bucket_lifecycle_configuration").members["Rules"]
+    assert listed["Filter"]["And"]["Tags"] == tags
+
+
 @pytest.mark.parametrize("is_versioned", [False, True])
 def test_lifecycle_rules_that_count_days_leave_no_records_behind(target, backend, is_versioned):
     """Each action has a rule that is due and one that is not. Every key has two writes, an amendment and an upload."""

@@ -4,6 +4,7 @@ It may reject these requests and no others, so a service that rejects too much a
 """
 
 import re
+from copy import deepcopy
 from dataclasses import replace
 
 from tests.acceptance.s3_model.client import Request, Response
@@ -139,6 +140,8 @@ def tolerate(model: Bucket, store: str, request: Request, response: Response) ->
         return request, Response({"Parts": [part for part in response.members["Parts"] if part[1] not in replaced]})
     if request.operation == "list_object_versions" and store == SEAWEEDFS:
         return request, _tolerate_listed_null_versions(model, request, response)
+    if request.operation == "get_bucket_lifecycle_configuration" and store == RADOSGW:
+        return request, _tolerate_omitted_prefixes(model, response)
     is_plain_deletion = request.operation == "delete_object" and "VersionId" not in arguments
     if is_plain_deletion and not response.members.get("DeleteMarker") and _can_omit_marker(model, store, request):
         version_id = NULL_VERSION_ID if model.versioning == "Suspended" and store == SEAWEEDFS else "none"
@@ -164,6 +167,17 @@ def _tolerate_listed_null_versions(model: Bucket, request: Request, response: Re
     if "PaginationConfig" in request.arguments and others == expected_others and sorted(listed) == sorted(expected):
         listed = expected
     return Response(response.members | {"Versions": listed})
+
+
+def _tolerate_omitted_prefixes(model: Bucket, response: Response) -> Response:
+    """Allow an ``And`` to come back without its empty prefix, which selected every key."""
+    sent = model.documents.get("Rules", [])
+    shortened = deepcopy(sent)
+    for rule in shortened:
+        conditions = rule.get("Filter", {}).get("And", {})
+        if conditions.get("Prefix") == "":
+            del conditions["Prefix"]
+    return Response(response.members | {"Rules": sent}) if response.members["Rules"] == shortened else response
 
 
 def _can_omit_marker(model: Bucket, store: str, request: Request) -> bool:
