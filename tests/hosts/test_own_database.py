@@ -18,6 +18,7 @@ from keystead.host.builtin_database import PUBLIC_DIRECTORY, STATE_DIRECTORY
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, WRITE_INTERVAL_SECONDS, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import joining, own_database, pages
+from tests.hosts.etcd import SERVER_CREDENTIALS, is_etcd_leader, request_from_etcd
 from tests.hosts.load import Load, run_load
 from tests.hosts.machines import Disk, Machine
 from tests.hosts.own_database import PAGE, query, read_standings, wait_for_healthy_cluster
@@ -28,7 +29,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 PARTITION_ROUNDS = 3
 """With Patroni 3.0, about every second one lost keys."""
 DATA_OPTION = "--data /var/lib/keystead"
-SERVER_CREDENTIALS = (f"{STATE_DIRECTORY}/server.pem", f"{STATE_DIRECTORY}/server.key")
 FRONT_END_CREDENTIALS = (f"{PUBLIC_DIRECTORY}/users/cryptography.pem",) * 2
 SHARED_CREDENTIALS = ("/var/lib/keystead/cryptography/database.pem",) * 2
 """Certificate and key."""
@@ -261,20 +261,11 @@ def test_the_last_host_decrypts_in_emergency_mode_until_a_primary_returns(site: 
     last.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA_OPTION}")
 
 
-def is_etcd_leader(host: Machine) -> bool:
-    return "etcd_server_is_leader 1" in request_from_etcd(host, "/metrics")
-
-
 def read_patroni_cluster_position(host: Machine) -> int:
     """Return the WAL position that the primary has last reported to etcd."""
     request = json.dumps({"key": b64encode(b"/service/keystead/status").decode()})
     (entry,) = json.loads(request_from_etcd(host, f"/v3/kv/range --data '{request}'"))["kvs"]
     return json.loads(b64decode(entry["value"]))["optime"]
-
-
-def request_from_etcd(host: Machine, path: str) -> str:
-    certificate, key = SERVER_CREDENTIALS
-    return host.run(f"curl --http1.1 -sfk --cert {certificate} --key {key} https://127.0.0.1:{LOCAL_ETCD_PORT}{path}")
 
 
 def take_snapshot(host: Machine) -> None:

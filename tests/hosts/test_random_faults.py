@@ -15,6 +15,7 @@ from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
 from tests.hosts.random_faults.schedule import (
+    EtcdLeaderStep,
     Fault,
     HealStep,
     InjectStep,
@@ -78,6 +79,18 @@ def test_a_primary_that_accepts_no_connections_is_replaced() -> None:
         [InjectStep(frozen_etcd), InjectStep(closed), service, HealStep(closed), HealStep(frozen_etcd)],
     ]
     require_survival(min(debian.CODENAMES), 0, rounds)
+
+
+@pytest.mark.parametrize("release", debian.CODENAMES, ids="debian{}".format)
+def test_an_etcd_leader_that_accepts_no_connections_is_replaced(release: int) -> None:
+    """It keeps its majority over the connections that it opens itself, but no other host can renew a lease."""
+    rounds: list[list[Step]] = []
+    for role in ("primary", "standby"):
+        closed = Fault(Kind.ONE_WAY_CONNECTIONS, (role,), "inbound")
+        service = RequireServiceStep(find_required_endpoints([closed]))
+        # etcd itself replaces a leader whose connections break, but not one that was elected without them.
+        rounds.append([InjectStep(closed), EtcdLeaderStep(role), WaitStep(34), service, HealStep(closed)])
+    require_survival(release, 0, rounds)
 
 
 def plan_rounds_with_a_returning_voter() -> list[list[Step]]:

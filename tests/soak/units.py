@@ -34,6 +34,7 @@ CASE_PARTS = {
     "hosts/test_faults.py::test_clients_lose_nothing_under_any_fault": 2,
     "hosts/test_joined_hosts.py::test_a_lost_installation_is_restored_from_the_backup_of_one_host": 2,
     "hosts/test_joined_hosts.py::test_the_database_is_restored_to_a_point_before_a_rotation": 2,
+    "hosts/test_random_faults.py::test_an_etcd_leader_that_accepts_no_connections_is_replaced": 2,
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 2,
     "model/test_no_fork.py": 3,
     "operators/test_histories.py": 2,

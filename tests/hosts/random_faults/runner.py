@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 
+from tests.hosts.etcd import restart_etcd_as_leader
 from tests.hosts.machines import Machine
 from tests.hosts.random_faults import schedule
 from tests.hosts.random_faults.injection import inject_fault
@@ -76,6 +77,9 @@ class Runner:
                     threading.Event().wait(seconds)
                 case schedule.RequireServiceStep(endpoints):
                     self._require_service(endpoints, active, last_step_time)
+                case schedule.EtcdLeaderStep(role):
+                    self._report.log_event(f"  etcd's leader: {role}")
+                    restart_etcd_as_leader(self._hosts_by_role[role], self._site.hosts.values())
 
     def _count_fault(self, fault: schedule.Fault, *, overlaps: bool) -> None:
         self._report.count("faults")

@@ -105,7 +105,14 @@ class RequireServiceStep:
     endpoints: frozenset[str]
 
 
-Step = InjectStep | HealStep | WaitStep | RequireServiceStep
+@dataclass(frozen=True)
+class EtcdLeaderStep:
+    """Restart a host's etcd and make it the leader, which is otherwise left to chance."""
+
+    role: str
+
+
+Step = InjectStep | HealStep | WaitStep | RequireServiceStep | EtcdLeaderStep
 
 
 def find_required_endpoints(faults: Collection[Fault]) -> frozenset[str]:

@@ -72,6 +72,11 @@ class _StatusResponse(msgspec.Struct, frozen=True):
     leader: int = 0
 
 
+class _LeaseResponse(msgspec.Struct, frozen=True):
+    remaining_seconds: int = msgspec.field(name="TTL", default=0)
+    granted_seconds: int = msgspec.field(name="grantedTTL", default=0)
+
+
 class _RangeResponse(msgspec.Struct, frozen=True):
     kvs: list[EtcdKeyValue] = []
 
@@ -153,6 +158,11 @@ class Etcd:
     async def transfer_leadership(self, successor: EtcdMember) -> None:
         """Have another member, once it has the whole log, succeed this one as the leader; raises PeerUnavailable."""
         await self._local.send("POST", "/v3/maintenance/transfer-leadership", {"targetID": str(successor.id)})
+
+    async def is_lease_renewed(self, lease: int, within_seconds: int) -> bool:
+        """Return whether a lease exists and was renewed this recently; raises PeerUnavailable."""
+        found = await self._local.request_json("POST", "/v3/lease/timetolive", _LeaseResponse, {"ID": str(lease)})
+        return found.remaining_seconds > 0 and found.granted_seconds - found.remaining_seconds <= within_seconds
 
     async def read_prefix(self, prefix: str) -> dict[str, bytes]:
         """Return the values of all keys with this prefix, indexed by the key without the prefix.

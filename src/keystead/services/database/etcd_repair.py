@@ -1,7 +1,10 @@
-"""Lets an etcd member catch up after its machine was reverted to a snapshot (``spec/own-database.md``, section 3).
+"""Gives etcd another leader in the two cases where etcd would not (``spec/own-database.md``, section 3).
 
-etcd's leader remembers how much of the log each member has confirmed, and the member crashes at every heartbeat that
-refers to entries it no longer has. A new leader remembers nothing, and sends the missing entries.
+- A member's machine was reverted to a snapshot. The leader remembers how much of the log each member has confirmed, and
+  the member crashes at every heartbeat that refers to entries it no longer has. A new leader remembers nothing, and
+  sends the missing entries.
+- The leader accepts no connections. It keeps its majority over the connections that it opens itself, but the other
+  members must connect to it to renew a lease. Without a lease, no other host can run the primary.
 """
 
 import asyncio
@@ -12,6 +15,7 @@ from typing import Final
 
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import PeerUnavailable
+from keystead.services.database.cluster_records import EtcdSnapshot
 from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.health_monitor import HealthMonitor
@@ -19,10 +23,14 @@ from keystead.services.database.health_monitor import HealthMonitor
 POLL_INTERVAL_SECONDS: Final = 1.0
 POLLS_BEFORE_TRANSFER: Final = 20
 """Longer than Patroni needs to start on a host whose etcd works."""
+MAX_LEASE_AGE_SECONDS: Final = 4
+"""Patroni renews its lease every two seconds."""
+MAX_POLLS_WITHOUT_RENEWAL: Final = 6
+"""Few enough for the new leader to take over before the leases expire."""
 
 
 class EtcdRepairer:
-    """Hands etcd's leadership to another member when a running host fails to rejoin. Owned by one event loop."""
+    """Hands etcd's leadership to another member if other hosts cannot work with this one. Owned by one event loop."""
 
     def __init__(self, name: str, etcd: Etcd, monitor: HealthMonitor, log: EventLog) -> None:
         self._name = name
@@ -32,6 +40,7 @@ class EtcdRepairer:
         self._stuck_polls: Counter[str] = Counter()
         self._helped: set[str] = set()
         """The stuck hosts for which this agent has tried already. A host can be stuck for other reasons too."""
+        self._polls_without_renewal = 0
 
     async def run(self, list_hosts: Callable[[], Sequence[DatabaseHostAnnouncement]]) -> None:
         """Poll until cancelled."""
@@ -41,18 +50,44 @@ class EtcdRepairer:
                 await self.poll(list_hosts())
 
     async def poll(self, hosts: Sequence[DatabaseHostAnnouncement]) -> None:
-        """Transfer the leadership if this host has it and another host has been stuck; raises PeerUnavailable."""
+        """Transfer the leadership if this host has it and that helps other hosts; raises PeerUnavailable."""
+        stuck = self._track_stuck_hosts()
+        working = [host for host in hosts if host.name != self._name and host.name in self._monitor.statuses]
+        if not working or not await self._etcd.is_leader():
+            self._polls_without_renewal = 0
+            return
+        # One renewal shows that this leader is reachable. A transfer for the sake of the other hosts would extend their
+        # leases, and so delay the failover from a primary that is cut off.
+        is_reachable = await self._is_any_lease_renewed(working)
+        self._polls_without_renewal = 0 if is_reachable else self._polls_without_renewal + 1
+        if stuck and await self._transfer_leadership(working):
+            self._helped |= stuck
+            self._log.info("etcd_leadership_transferred", hosts=sorted(stuck))
+        elif self._polls_without_renewal >= MAX_POLLS_WITHOUT_RENEWAL and await self._transfer_leadership(working):
+            self._log.log_throttled("warning", "etcd_leader_unreachable", hosts=[host.name for host in working])
+
+    def _track_stuck_hosts(self) -> set[str]:
+        """Count this poll, and return the running hosts that have failed to rejoin for long and were not helped yet."""
         # Patroni responds only once it has reached its etcd, whereas the agent responds in any case.
         stuck = self._monitor.disks.keys() - self._monitor.statuses.keys() - {self._name}
         self._stuck_polls = Counter({host: self._stuck_polls[host] + 1 for host in stuck})
         self._helped &= stuck
-        due = {host for host in stuck - self._helped if self._stuck_polls[host] >= POLLS_BEFORE_TRANSFER}
-        if not due or not await self._etcd.is_leader():
-            return
-        working = [host for host in hosts if host.name != self._name and host.name in self._monitor.statuses]
+        return {host for host in stuck - self._helped if self._stuck_polls[host] >= POLLS_BEFORE_TRANSFER}
+
+    async def _is_any_lease_renewed(self, hosts: Sequence[DatabaseHostAnnouncement]) -> bool:
+        snapshot = EtcdSnapshot(await self._etcd.read_all())
+        for host in hosts:
+            lease = snapshot.get_lease(host.name)
+            if lease and await self._etcd.is_lease_renewed(lease, MAX_LEASE_AGE_SECONDS):
+                return True
+        return False
+
+    async def _transfer_leadership(self, candidates: Sequence[DatabaseHostAnnouncement]) -> bool:
+        """Make one of these hosts the leader, and return whether any of them is a voting member."""
+        # Also after a failed attempt, because etcd accepts no writes while it tries.
+        self._polls_without_renewal = 0
         for member in await self._etcd.list_members():
-            if not member.is_learner and any(member.belongs_to(host) for host in working):
+            if not member.is_learner and any(member.belongs_to(host) for host in candidates):
                 await self._etcd.transfer_leadership(member)
-                self._helped |= due
-                self._log.info("etcd_leadership_transferred", hosts=sorted(due))
-                return
+                return True
+        return False
