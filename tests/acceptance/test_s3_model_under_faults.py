@@ -96,6 +96,16 @@ def test_every_two_changes_of_an_object_take_turns_on_two_services(
             assert not mismatches, "\n\n".join(f"PAIR {pair}: {mismatch}" for pair, mismatch in mismatches.items())
 
 
+@pytest.mark.parametrize("store", [SEAWEEDFS])
+@pytest.mark.parametrize("delays", [[0, 0.2], [0.2, 0]], ids=["in order", "reversed"])
+def test_either_of_two_changes_of_the_versioning_may_come_last(target, delays):
+    history = History(target)
+    configurations = [{"VersioningConfiguration": {"Status": status}} for status in ("Enabled", "Suspended")]
+    requests = [Request("put_bucket_versioning", configuration) for configuration in configurations]
+    history.run_concurrently(requests, delays, keys={"a"})
+    history.finish()
+
+
 @pytest.mark.parametrize("has_object_lock", [False, True])
 def test_every_invalid_request_is_refused(target, has_object_lock):
     history = History(target, has_object_lock=has_object_lock)

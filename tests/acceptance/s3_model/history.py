@@ -157,7 +157,12 @@ class History:
             exchanges = list(pool.map(send_later, requests, delays, cycle((self._client, peer))))
         exchanges = [pair for pair in exchanges if not store_limits.is_lost_race(self._target.store, *pair)]
         orders = list(permutations(exchanges))
-        self._choose(orders, self._observe(keys or {request.arguments["Key"] for request in requests}))
+        observations = self._observe(keys or {request.arguments["Key"] for request in requests})
+        # Only the configuration shows which of two changes to it came last.
+        if any("_bucket_" in request.operation for request in requests):
+            reads = map(Request, ("get_bucket_versioning", "get_bucket_lifecycle_configuration"))
+            observations += [(read, self._send(read)) for read in reads]
+        self._choose(orders, observations)
 
     def run_interrupted(self, request: Request, interrupt: Callable[[], None]) -> None:
         """Kill and restart a process during a request. Without a response, it has had its whole effect or none."""
