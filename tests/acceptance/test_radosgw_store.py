@@ -77,6 +77,7 @@ def test_valid_lifecycle_rules_are_still_valid_as_ceph_returns_them(storage: Ser
         {"Filter": {"Tag": tag}, **expiration},
         {"Filter": {"And": {"Prefix": "d/", "Tags": [tag]}}, **expiration},
         {"Filter": {"And": {"Tags": [tag, {"Key": "c", "Value": "d"}]}}, **expiration},
+        {"Filter": {"And": {"Prefix": "e/", "Tags": [tag, {"Key": "c", "Value": "d"}]}}, **expiration},
     ]
     with running_storage(storage.data, gateway) as process:
         client = process.create_s3_client()

@@ -252,13 +252,16 @@ def test_a_limit_on_sizes_or_versions_is_applied_or_refused(store, target, membe
         assert [size for *_, size in versions] == kept_sizes
 
 
-def test_a_rule_with_an_empty_prefix_and_tags_is_read_back(target):
-    tags = [{"Key": "state", "Value": "draft"}, {"Key": "team", "Value": "a b"}]
-    selection = {"And": {"Prefix": "", "Tags": tags}}
-    rule = {"ID": "drafts", "Status": "Enabled", "Filter": selection, EXPIRE: {"Date": FUTURE_DATES[0]}}
+@pytest.mark.parametrize("prefix", [None, "", "a b/"])
+def test_every_filter_of_a_prefix_and_tags_is_read_back(target, prefix):
+    tags = [{"Key": key, "Value": "a b"} for key in ("owner", "state", "team")]
+    conditions = {} if prefix is None else {"Prefix": prefix}
+    selections = [{"And": conditions | {"Tags": tags[:count]}} for count in ((1, 2, 3) if prefix else (2, 3))]
     with closing(History(target)) as history:
-        history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
-        (listed,) = history.call("get_bucket_lifecycle_configuration").members["Rules"]
+        for selection in (conditions or {"Tag": tags[0]}, *selections):
+            rule = {"ID": "drafts", "Status": "Enabled", "Filter": selection, EXPIRE: {"Date": FUTURE_DATES[0]}}
+            history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
+            (listed,) = history.call("get_bucket_lifecycle_configuration").members["Rules"]
     assert listed["Filter"]["And"]["Tags"] == tags
 
 

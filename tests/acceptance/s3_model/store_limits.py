@@ -141,7 +141,7 @@ def tolerate(model: Bucket, store: str, request: Request, response: Response) ->
     if request.operation == "list_object_versions" and store == SEAWEEDFS:
         return request, _tolerate_listed_null_versions(model, request, response)
     if request.operation == "get_bucket_lifecycle_configuration" and store == RADOSGW:
-        return request, _tolerate_omitted_prefixes(model, response)
+        return request, _tolerate_empty_prefixes(model, response)
     is_plain_deletion = request.operation == "delete_object" and "VersionId" not in arguments
     if is_plain_deletion and not response.members.get("DeleteMarker") and _can_omit_marker(model, store, request):
         version_id = NULL_VERSION_ID if model.versioning == "Suspended" and store == SEAWEEDFS else "none"
@@ -169,14 +169,16 @@ def _tolerate_listed_null_versions(model: Bucket, request: Request, response: Re
     return Response(response.members | {"Versions": listed})
 
 
-def _tolerate_omitted_prefixes(model: Bucket, response: Response) -> Response:
-    """Allow an ``And`` to come back without its empty prefix, which selected every key."""
+def _tolerate_empty_prefixes(model: Bucket, response: Response) -> Response:
+    """Allow an empty prefix, which selects every key, to be left out of an ``And`` or to replace its ``Filter``."""
     sent = model.documents.get("Rules", [])
     shortened = deepcopy(sent)
     for rule in shortened:
         conditions = rule.get("Filter", {}).get("And", {})
         if conditions.get("Prefix") == "":
             del conditions["Prefix"]
+        elif rule.get("Filter") == {"Prefix": ""}:
+            rule.update(rule.pop("Filter"))
     return Response(response.members | {"Rules": sent}) if response.members["Rules"] == shortened else response
 
 

@@ -149,12 +149,14 @@ def translate_rules_for_client(document: bytes) -> bytes:
 
 
 def group_filter_conditions(document: bytes) -> bytes:
-    """Return the rules with an ``And`` in each filter that has several conditions."""
+    """Return the rules with exactly one ``And`` in each filter that has several conditions."""
     root = parse_document(document)
     for rule_filter in root.iterfind("{*}Rule/{*}Filter"):
         if len(rule_filter) > 1:
             group = Element(rule_filter.tag.removesuffix("Filter") + "And")
-            group.extend(rule_filter)
+            for condition in rule_filter:
+                # Readers ignore an And inside an And, so the rule would select more objects once it is written back.
+                group.extend(condition if get_local_name(condition) == "And" else [condition])
             rule_filter[:] = [group]
     return tostring(root)
 

@@ -156,7 +156,7 @@ async def read_lifecycle_rules(store: ObjectStore, bucket: str) -> bytes:
 
 
 def correct_reported_rules(store: ObjectStore, rules: bytes) -> bytes:
-    """Restore the ``And`` that Ceph omits around a prefix and one tag, although it applies both."""
+    """Move a prefix back into the ``And`` of its tags. Ceph reports it outside, although it applies all conditions."""
     if rules and store.product is ObjectStoreSoftware.CEPH:
         return group_filter_conditions(rules)
     return rules

@@ -4,7 +4,11 @@ import pytest
 
 from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.objects.layout import compute_object_size
-from keystead.core.objects.lifecycle import translate_rules_for_client, translate_rules_for_object_store
+from keystead.core.objects.lifecycle import (
+    group_filter_conditions,
+    translate_rules_for_client,
+    translate_rules_for_object_store,
+)
 from keystead.errors import ServiceError
 
 SIZES = {"ObjectSizeGreaterThan": "500", "ObjectSizeLessThan": "70000"}
@@ -29,3 +33,20 @@ def test_no_rule_moves_objects_where_nobody_can_read_them():
         translate_rules_for_object_store(
             encode_document("LifecycleConfiguration", {"Rule": {"Transition": transition}})
         )
+
+
+@pytest.mark.parametrize(
+    ("reported", "grouped"),
+    [
+        ("<Prefix>a</Prefix>", "<Prefix>a</Prefix>"),
+        ("<Prefix>a</Prefix><Tag>1</Tag>", "<And><Prefix>a</Prefix><Tag>1</Tag></And>"),
+        ("<And><Tag>1</Tag><Tag>2</Tag></And>", "<And><Tag>1</Tag><Tag>2</Tag></And>"),
+        (
+            "<Prefix>a</Prefix><And><Tag>1</Tag><Tag>2</Tag></And>",
+            "<And><Prefix>a</Prefix><Tag>1</Tag><Tag>2</Tag></And>",
+        ),
+    ],
+)
+def test_the_conditions_that_ceph_reports_get_one_and(reported, grouped):
+    document = "<LifecycleConfiguration><Rule><Filter>{}</Filter></Rule></LifecycleConfiguration>"
+    assert group_filter_conditions(document.format(reported).encode()).decode() == document.format(grouped)
