@@ -37,7 +37,7 @@ CASE_PARTS = {
     "hosts/test_random_faults.py::test_an_etcd_leader_that_accepts_no_connections_is_replaced": 2,
     "hosts/test_random_faults.py::test_no_acknowledged_change_is_lost_and_service_returns": 2,
     "model/test_no_fork.py": 3,
-    "operators/test_histories.py": 2,
+    "operators/test_histories.py": 4,
 }
 """Files and parametrized tests whose test cases are distributed over several units."""
 ONE_UNIT_PER_TEST = ("hosts/", "containers/", "cluster/test_page.py")
