@@ -138,10 +138,14 @@ def test_a_subject_may_have_wildcards_after_its_organization(subject):
         },
     ],
 )
-def test_a_policy_that_admits_tokens_of_strangers_is_refused(members):
-    """Everybody can have a token of a public provider, and an organization whose name begins like another one."""
+@pytest.mark.parametrize("issuer", [GITHUB, "login.example.com"])
+def test_a_policy_that_admits_tokens_of_strangers_is_refused(members, issuer):
+    """Everybody can have a token of a public provider, and an organization whose name begins like another one.
+
+    GitHub's subjects also have to name their owner, so only the other issuer depends on the rule for wildcards.
+    """
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        prepare_trust_policy(make_trust_policy(**members), NAMES)
+        prepare_trust_policy(make_trust_policy(**members).replace(GITHUB, issuer), NAMES)
 
 
 def test_deny_statements_for_tokens_are_not_restricted():
