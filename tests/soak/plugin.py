@@ -1,5 +1,9 @@
 """A pytest plugin that selects the tests of one unit, and derives their seeds from the unit's seed."""
 
+import faulthandler
+import os
+import signal
+
 import pytest
 
 from tests import effort
@@ -14,6 +18,8 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     effort.SEED_GENERATOR.seed(config.option.soak_seed)
+    # At its time limit, a unit can be killed before pytest has torn down the fixtures and printed where it was.
+    faulthandler.register(signal.SIGINT, file=os.dup(2), chain=True)
 
 
 def pytest_collection_modifyitems(config, items):

@@ -146,6 +146,28 @@ def test_the_parts_of_a_file_run_every_repetition_with_its_own_repeatable_seed(t
     assert run(found[0]) == outputs[0]
 
 
+INTERRUPTED_FILE = """
+import os, signal
+
+def test_interrupted():
+    try:
+        signal.raise_signal(signal.SIGINT)
+    except KeyboardInterrupt:
+        os._exit(7)
+"""
+
+
+@pytest.mark.slow
+def test_a_unit_that_is_killed_after_its_time_limit_shows_where_it_was(tmp_path):
+    write_files(tmp_path, {"tests/test_new.py": INTERRUPTED_FILE})
+    arguments = units.PytestUnit("new", "test_new.py").build_arguments(1)
+    # A shell starts background jobs with SIGINT ignored.
+    command = ["env", "--default-signal=INT", f"PYTHONPATH={TESTS.parent}", sys.executable, *arguments]
+    ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert ended.returncode == 7
+    assert "line 6 in test_interrupted" in ended.stderr
+
+
 def test_parts_never_lower_the_total(monkeypatch):
     monkeypatch.setattr(effort, "SOAK_MULTIPLIER", 1)
     monkeypatch.setattr(effort, "SOAK_PARTS", 7)
