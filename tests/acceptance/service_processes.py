@@ -41,7 +41,8 @@ from tests.forking.programs import allow_forked_services, get_service_command, r
 
 HOST_SERVICES = ("module-1", "module-2", "coordinator", "authentication", "cryptography")
 SERVE_COMMANDS = {"module-1": "module", "module-2": "module"}
-TIMEOUT_SECONDS = 30.0
+TIMEOUT_SECONDS = 90.0
+"""Only a failing test waits this long. Five services can take 30 seconds to start on a busy machine."""
 
 
 def make_clock_ahead_program(days: int) -> tuple[str, ...]:

@@ -191,8 +191,11 @@ class RotatingInstallation:
 
     def _retry(self, attempt: Callable[[], object], done: Callable[[], bool]) -> None:
         """Repeat an action until it is done, as an operator does without an answer."""
-        begun = time.monotonic()
+        begun, kill_count = time.monotonic(), len(self.killer.kills)
         while not done():
+            # One wait can span a hundred restarts. A round has a limited number of kills, so each one is progress.
+            if len(self.killer.kills) > kill_count:
+                begun, kill_count = time.monotonic(), len(self.killer.kills)
             assert time.monotonic() - begun < TIMEOUT_SECONDS, (
                 f"{self.killer.format_report()}\n{self.roles.read_logs()}"
             )

@@ -24,10 +24,10 @@ REPETITION_PARTS = {
 CASE_PARTS = {
     "acceptance/test_automatic_backups.py": 2,
     "acceptance/test_documents.py": 3,
-    "acceptance/test_every_durable_step.py": 2,
+    "acceptance/test_every_durable_step.py::test_rotations_survive_a_kill_on_both_sides_of_every_step": 1,
     "acceptance/test_mistakes.py": 8,
     "acceptance/test_released_data.py": 2,
-    "acceptance/test_s3_model_under_faults.py": 2,
+    "acceptance/test_s3_model_under_faults.py": 5,
     "acceptance/test_s3_model_under_faults.py::test_concurrent_clients": 2,
     "acceptance/test_s3_model_under_faults.py::test_every_two_changes_of_an_object_take_turns_on_two_services": 4,
     "acceptance/test_s3_model_under_faults.py::test_killed_storage_service": 2,
@@ -39,7 +39,7 @@ CASE_PARTS = {
     "model/test_no_fork.py": 3,
     "operators/test_histories.py": 4,
 }
-"""Files and parametrized tests whose test cases are distributed over several units."""
+"""Files and tests whose test cases are distributed over several units. With 1, a test only gets a unit of its own."""
 ONE_UNIT_PER_TEST = ("hosts/", "containers/", "cluster/test_page.py")
 IN_MEMORY_DIRECTORIES = ("model/", "properties/", "simulation/")
 POSTGRESQL_DIRECTORIES = ("acceptance/", "conformance/", "operators/", "scenarios/")
