@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from itertools import count
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -154,14 +153,9 @@ class RotatingInstallation:
         """Return once every step of a round was interrupted on both sides.
 
         A rotation takes each step, but a process that waits to be killed after one step passes the others unharmed. So
-        the domain goes on changing until none is left.
+        rotations go on until none is left.
         """
-        retirement = count(1)
-        self._retry(
-            lambda: self.domain_operator.set_min_retirement_time(next(retirement)),
-            lambda: not list_missed_steps(self.killer, plan),
-        )
-        self._retry(lambda: None, lambda: self._fetch_in_flight_hash() is None)
+        self._retry(self.rotate, lambda: not list_missed_steps(self.killer, plan))
 
     def check(self) -> None:
         """Assert that every original ciphertext decrypts, and that both modules have the same token."""
