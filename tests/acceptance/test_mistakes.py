@@ -38,5 +38,13 @@ def test_each_disabled_check_is_noticed_unless_it_has_a_reason(package: str) -> 
     command = [sys.executable, "-m", "tests.mutations", "--verify", package]
     # The tests must notice with the repetitions of make test.
     environment = os.environ | {"KEYSTEAD_SOAK": "0"}
+    untracked = list_untracked_files()
     ended = subprocess.run(command, capture_output=True, text=True, check=False, cwd=SOURCE.parent, env=environment)
     assert ended.returncode == 0, ended.stdout + ended.stderr
+    # A new file changes the source, which outdates every pass of the soak.
+    assert list_untracked_files() == untracked
+
+
+def list_untracked_files():
+    command = ["git", "ls-files", "--others", "--exclude-standard"]
+    return subprocess.check_output(command, cwd=SOURCE.parent, text=True).splitlines()

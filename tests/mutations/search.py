@@ -11,6 +11,7 @@ import signal
 from collections import defaultdict
 from contextlib import suppress
 from itertools import zip_longest
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 import pytest
@@ -99,18 +100,22 @@ class Search:
 
     def _run_in_fork(self, run: _Run, disabled: Check | None) -> int | None:
         """Return the exit code of the fork, or None if it hangs."""
-        fork = multiprocessing.get_context("fork").Process(target=self._run_and_exit, args=(run.item, disabled))
-        fork.start()
-        try:
-            fork.join(max(_MIN_TIMEOUT_SECONDS, _MAX_SLOWDOWN_FACTOR * run.seconds))
-            return fork.exitcode
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(fork.pid, signal.SIGKILL)
-            fork.join()
+        with TemporaryDirectory() as directory:
+            arguments = (run.item, disabled, directory)
+            fork = multiprocessing.get_context("fork").Process(target=self._run_and_exit, args=arguments)
+            fork.start()
+            try:
+                fork.join(max(_MIN_TIMEOUT_SECONDS, _MAX_SLOWDOWN_FACTOR * run.seconds))
+                return fork.exitcode
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(fork.pid, signal.SIGKILL)
+                fork.join()
 
-    def _run_and_exit(self, item: pytest.Item, disabled: Check | None) -> None:
+    def _run_and_exit(self, item: pytest.Item, disabled: Check | None, directory: str) -> None:
         os.setsid()
+        # A command that should have refused may write its output file, which must not end up in the checkout.
+        os.chdir(directory)
         self._switches.disabled = disabled
         has_passed = self._run_test(item, None)
         os._exit(_EXIT_PASSED if has_passed or self._switches.has_crashed else _EXIT_FAILED)
