@@ -1,6 +1,8 @@
 """``keystead up --storage`` runs the storage service and its object store like every other role."""
 
+import json
 import re
+import socket
 import tomllib
 from pathlib import Path
 
@@ -52,6 +54,25 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
         client = service.create_s3_client(retries=RESTART_RETRIES)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
     assert found == [b"before", b"after"]
+
+
+def test_the_ports_of_the_object_store_stay_reserved_while_it_restarts(tmp_path):
+    """Otherwise the kernel could give one to another program, and the object store could not start again."""
+    with running_keystead(tmp_path / "data", *OPTIONS) as service:
+        ports = json.loads((service.data / OBJECT_STORE_DIRECTORY / "ports.json").read_text())
+        store = find_object_store_process(service)
+        supervisor = store.parent()
+        supervisor.suspend()
+        try:
+            store.kill()
+            poll_until(lambda: store.status() == psutil.STATUS_ZOMBIE and store.num_threads() == 1, "its exit")
+            for port in ports:
+                with socket.socket() as other, pytest.raises(OSError, match="Address already in use"):
+                    other.bind(("127.0.0.1", port))
+        finally:
+            supervisor.resume()
+        service.wait_for_line("object-store ended (signal 9) and is started again")
+        assert service.create_s3_client(retries=RESTART_RETRIES).list_buckets()["Buckets"] == []
 
 
 def test_idle_connections_do_not_delay_shutdown(tmp_path: Path) -> None:

@@ -40,8 +40,22 @@ class ObjectStore:
 
     def start(self) -> None:
         """Start it, and return once it answers."""
+        with ExitStack() as reservations:
+            ports = object_store.reserve_ports(self.folder, reservations)
+            self._spawn(ports)
+            try:
+                self._wait_until_usable(ports)
+            except TimeoutError:
+                status = self.process.poll()
+                self.kill()
+                pytest.fail(f"SeaweedFS did not start (exit status {status}):\n{self._read_log()}", pytrace=False)
+
+    def _read_log(self) -> str:
+        files = [*(self.folder / OBJECT_STORE_DIRECTORY / "log").glob("*.INFO"), self.folder / "log"]
+        return "\n".join(file.read_text()[-3000:] for file in files)
+
+    def _spawn(self, ports: tuple[int, ...]) -> None:
         with chdir(self.folder):
-            ports = object_store.choose_ports(Path())
             role = object_store.prepare_object_store(
                 object_store.choose_seaweedfs_build(Path(), None), ports, HostClock().now(), SystemRandomness()
             )
@@ -50,6 +64,8 @@ class ObjectStore:
             self.process = subprocess.Popen(
                 role.arguments, cwd=self.folder, env=role.environment, stdout=log, stderr=log, umask=0o077
             )
+
+    def _wait_until_usable(self, ports: tuple[int, ...]) -> None:
         with chdir(self.folder):
             asyncio.run(asyncio.wait_for(object_store.wait_until_usable(ports), STARTUP_TIMEOUT_SECONDS))
         self.port = ports[0]
@@ -67,7 +83,8 @@ class ObjectStore:
             with suppress(BotoCoreError, ClientError):
                 self.client.list_buckets()
                 return
-            assert time.monotonic() - begun < STARTUP_TIMEOUT_SECONDS, (self.folder / "log").read_text()[-4000:]
+            if time.monotonic() - begun > STARTUP_TIMEOUT_SECONDS:
+                raise TimeoutError
             time.sleep(0.1)
 
     def list_unix_sockets(self) -> list[Path]:

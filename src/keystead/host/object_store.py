@@ -10,10 +10,11 @@ gets the file attribute that makes every write synchronous.
 
 import asyncio
 import shutil
+import socket
 import ssl
 import sysconfig
 from collections.abc import Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
@@ -30,7 +31,6 @@ from keystead.host.data_directory import (
     OBJECT_STORE_READER_CREDENTIALS_FILE,
 )
 from keystead.host.endpoint import READINESS_POLL_INTERVAL_SECONDS, RESPONSE_TIMEOUT_SECONDS, fetch_raw_response
-from keystead.host.listener import bind_listener
 from keystead.host.optional_packages import format_install_command
 from keystead.host.plan import ProcessSpec
 from keystead.host.seaweedfs_executable import SeaweedFsBuild, inspect_build, require_compatible_volumes
@@ -155,22 +155,32 @@ def _compute_volume_megabytes() -> int:
     )
 
 
-def choose_ports(data: Path) -> tuple[int, ...]:
+def reserve_ports(data: Path, reservations: ExitStack) -> tuple[int, ...]:
     """Return the ports that SeaweedFS used last time in this data directory if they are free, or else new ones.
 
     SeaweedFS names some files after its ports. Reusing the ports lets it clean up such files after a crash.
+
+    They are ephemeral ports, which the kernel could give to any program before SeaweedFS starts or while it restarts.
+    It does not do so until the caller closes ``reservations``.
     """
+
+    def reserve_port(port: int) -> int:
+        reservation = reservations.enter_context(socket.socket())
+        # With this option, SeaweedFS can bind the same port, provided that the reservation does not listen.
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind((_LOOPBACK_ADDRESS, port))
+        return int(reservation.getsockname()[1])
+
     former = HostDisk(data / OBJECT_STORE_DIRECTORY).read(_PORTS_FILE)
-    with ExitStack() as held:
-
-        def reserve_port(port: int) -> int:
-            taken: int = held.enter_context(bind_listener(_LOOPBACK_ADDRESS, port)).getsockname()[1]
-            return taken
-
-        try:
-            return tuple([reserve_port(port) for port in msgspec.json.decode(former or b"", type=list[int])])
-        except (OperatorError, msgspec.DecodeError):
-            return tuple([reserve_port(0) for _ in _PORT_OPTIONS])
+    with suppress(OSError, msgspec.DecodeError):
+        return tuple([reserve_port(port) for port in msgspec.json.decode(former or b"", type=list[int])])
+    try:
+        return tuple([reserve_port(0) for _ in _PORT_OPTIONS])
+    except OSError as error:
+        raise OperatorError(
+            f"cannot reserve ports on {_LOOPBACK_ADDRESS} for the object store: {error.strerror}",
+            "check that the loopback interface is up and has free ports",
+        ) from None
 
 
 def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, randomness: Randomness) -> ProcessSpec:

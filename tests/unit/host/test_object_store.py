@@ -7,6 +7,7 @@ import subprocess
 import sys
 import sysconfig
 import tomllib
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,12 @@ from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
 BUILD = SeaweedFsBuild("weed")
+
+
+@pytest.fixture
+def ports(tmp_path):
+    with ExitStack() as reservations:
+        yield object_store.reserve_ports(tmp_path, reservations)
 
 
 @pytest.mark.parametrize(
@@ -42,35 +49,35 @@ def test_the_error_has_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 def test_the_object_store_sends_no_telemetry_and_inherits_no_user_variables(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports
 ) -> None:
     """By default it sends some after a while. Variables such as WEED_GRPC_CA would change its configuration."""
     monkeypatch.chdir(tmp_path)
-    role = object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
+    role = object_store.prepare_object_store(BUILD, ports, 0, SystemRandomness())
     assert "-master.telemetry=false" in role.arguments
     assert role.environment == {"HOME": str(tmp_path / OBJECT_STORE_DIRECTORY)}
 
 
 def test_options_that_an_older_build_does_not_know_are_left_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports
 ) -> None:
     monkeypatch.chdir(tmp_path)
     build = SeaweedFsBuild("/opt/weed", unknown_options=("-s3.port.lance",))
-    role = object_store.prepare_object_store(build, object_store.choose_ports(tmp_path), 0, SystemRandomness())
+    role = object_store.prepare_object_store(build, ports, 0, SystemRandomness())
     assert role.arguments[0] == "/opt/weed"
     assert "-s3.port.lance=0" not in role.arguments
     assert "-s3.port.iceberg=0" in role.arguments
 
 
 def test_directories_of_an_older_version_get_synchronous_writes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports
 ) -> None:
     """If the temporary folder's file system cannot do that, there has to be a warning instead."""
     monkeypatch.chdir(tmp_path)
     names = OBJECT_STORE_DIRECTORY / "objects" / "names"
     names.mkdir(parents=True)
     assert "a power cut can lose" in object_store.check_durability()
-    object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
+    object_store.prepare_object_store(BUILD, ports, 0, SystemRandomness())
     Path("reference").mkdir()
     subprocess.run(["chattr", "+S", "reference"], capture_output=True, check=False)
     assert (
@@ -80,28 +87,26 @@ def test_directories_of_an_older_version_get_synchronous_writes(
     )
 
 
-def test_the_change_log_of_the_object_store_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_change_log_of_the_object_store_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports) -> None:
     """By default nothing removes what it writes down for each change of an object."""
     monkeypatch.chdir(tmp_path)
-    object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
+    object_store.prepare_object_store(BUILD, ports, 0, SystemRandomness())
     settings = tomllib.loads((tmp_path / OBJECT_STORE_DIRECTORY / "master.toml").read_text())
     assert settings["master"]["maintenance"]["scripts"].startswith("fs.log.purge ")
 
 
-def test_the_object_store_applies_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_object_store_applies_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports) -> None:
     """By default nothing does, but for objects that were stored at once under the simplest rule."""
     monkeypatch.chdir(tmp_path)
-    ports = object_store.choose_ports(tmp_path)
     object_store.prepare_object_store(BUILD, ports, 0, SystemRandomness())
     settings = tomllib.loads((tmp_path / OBJECT_STORE_DIRECTORY / "master.toml").read_text())
     commands = settings["master"]["maintenance"]["scripts"].splitlines()
     assert any(one.startswith("s3.lifecycle.") and one.endswith(f" 127.0.0.1:{ports[1]}") for one in commands)
 
 
-def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports) -> None:
     """The S3 port answers while the part that has the objects is still unknown to the others."""
     monkeypatch.chdir(tmp_path)
-    ports = object_store.choose_ports(tmp_path)
     object_store.prepare_object_store(BUILD, ports, HostClock().now(), SystemRandomness())
     asked = []
 

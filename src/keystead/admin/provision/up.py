@@ -97,7 +97,7 @@ def _bind_storage_ports(
 ) -> StorageStartupSettings | None:
     """Bind the storage service's port, and return all storage ports; None if storage is disabled.
 
-    The socket stays open until the caller closes ``listeners``. Raises OperatorError.
+    The sockets stay open until the caller closes ``listeners``. Raises OperatorError.
     """
     if options.storage_port is None:
         return None
@@ -108,7 +108,8 @@ def _bind_storage_ports(
         terminal.print_message(weed.warning)
     next_step = "choose another port with --storage-port"
     listener = listeners.enter_context(bind_listener(options.host, options.storage_port, next_step, timeout_seconds))
-    return StorageStartupSettings(listener.getsockname()[1], listener.fileno(), object_store.choose_ports(data), weed)
+    object_store_ports = object_store.reserve_ports(data, listeners)
+    return StorageStartupSettings(listener.getsockname()[1], listener.fileno(), object_store_ports, weed)
 
 
 def _bind_identity_port(
