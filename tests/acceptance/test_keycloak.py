@@ -6,7 +6,6 @@ import json
 import os
 import pty
 import re
-import socket
 import ssl
 import subprocess
 import sys
@@ -21,6 +20,7 @@ import pytest
 from botocore.exceptions import ClientError, CredentialRetrievalError
 
 from tests.acceptance.service import REPOSITORY, Service, run_keystead_command, running_keystead
+from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.cluster.control_plane import poll_until, run_background_process
 
@@ -133,8 +133,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     (folder / "data" / "import").mkdir(parents=True)
     (folder / "data" / "import" / "acme-realm.json").write_text(json.dumps(REALM))
     certificate, key = create_localhost_certificate(folder)
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = find_free_port()
     options = ("--http-host=127.0.0.1", "--http-port=0", f"--https-port={port}", "--import-realm")
     tls = (f"--https-certificate-file={certificate}", f"--https-certificate-key-file={key}")
     no_bus = f"DBUS_SYSTEM_BUS_ADDRESS=unix:path={folder / 'no-bus'}"  # Keycloak looks for SSSD on the host's D-Bus

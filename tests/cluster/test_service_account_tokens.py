@@ -2,10 +2,8 @@
 
 import json
 import secrets
-import socket
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -16,6 +14,7 @@ from botocore.config import Config
 from cryptography import x509
 
 from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.acceptance.service_processes import find_free_port
 from tests.acceptance.web_identity import AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, make_trust_policy
 from tests.certificates import LOCALHOST, create_localhost_certificate
 from tests.cluster.control_plane import find_program, poll_until, run_background_process
@@ -27,10 +26,7 @@ Kubectl = Callable[..., str]
 @pytest.fixture
 def api_server(tmp_path: Path) -> Iterator[tuple[int, Path, Kubectl]]:
     """Yield the port and certificate of an API server. As in most clusters, its keys are not at the issuer's host."""
-    with ExitStack() as probes:
-        port, etcd, peer = (
-            probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in "123"
-        )
+    port, etcd, peer = (find_free_port() for _ in range(3))
     certificate, key = create_localhost_certificate(tmp_path, LOCALHOST, x509.IPAddress(ip_address("127.0.0.1")))
     token, signing, store = secrets.token_hex(), tmp_path / "signing.key", f"http://127.0.0.1:{etcd}"
     (tmp_path / "tokens").write_text(f"{token},admin,admin,system:masters\n")

@@ -20,6 +20,7 @@ from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Insta
 from keystead.host.listener import bind_listener
 from keystead.host.plan import StartupPlan
 from keystead.host.service_names import write_hsm_configuration
+from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 
 
@@ -266,10 +267,9 @@ def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) ->
 
 
 def test_the_identity_port_follows_the_front_end_unless_it_is_taken() -> None:
-    with bind_listener("127.0.0.1", 0) as other:
-        port = other.getsockname()[1]
-        with _bind_identity_service_port("127.0.0.1", port - 90) as listener:
-            assert listener.getsockname()[1] != port
+    port = find_free_port()
+    with bind_listener("127.0.0.1", port), _bind_identity_service_port("127.0.0.1", port - 90) as listener:
+        assert listener.getsockname()[1] != port
     with _bind_identity_service_port("127.0.0.1", port - 90) as listener:
         assert listener.getsockname()[1] == port
     with _bind_identity_service_port("127.0.0.1", 65_535) as listener:

@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import stat
 import subprocess
 import sys
@@ -22,6 +21,7 @@ from keystead.errors import ForbiddenError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.primitives.randomness import SystemRandomness
+from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import CLIENT_ID, DEVICE_GRANT, IdentityProvider
 
@@ -269,8 +269,7 @@ def test_a_denied_role_is_tried_with_a_refreshed_token_but_opens_no_browser(prov
 
 
 def test_the_redirect_uri_is_sent_exactly_as_it_was_registered(provider, log_in):
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = find_free_port()
     log_in("--redirect-uri", f"http://localhost:{port}/callback")
     log_in("--redirect-uri", "http://localhost", "--port", str(port), "--name", "ada", "--scope", "openid")
     assert provider.redirect_uris == [f"http://localhost:{port}/callback", f"http://localhost:{port}"]
