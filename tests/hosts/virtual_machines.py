@@ -77,7 +77,9 @@ class VirtualMachine:
         listener.settimeout(_TIMEOUT_SECONDS)
         # Inside a virtual machine without these flags, /dev/kvm can exist and yet run no ordinary kernel.
         has_kvm = Path("/dev/kvm").exists() and {"vmx", "svm"} & set(Path("/proc/cpuinfo").read_text().split())
-        accelerator = "-accel kvm -cpu host" if has_kvm else "-accel tcg -cpu Nehalem"
+        # An emulated processor is so slow that services miss their time limits, more so on a busy host. With -icount,
+        # each instruction takes one nanosecond on the guest's clock, however long the host needs for it.
+        accelerator = "-accel kvm -cpu host" if has_kvm else "-accel tcg -cpu Nehalem -icount shift=0"
         # Emulation makes the kernel's mitigations of CPU flaws very slow. The disks need no syncs, because
         # ``lose_power`` only kills QEMU.
         self._start(
