@@ -1,6 +1,8 @@
 """Hosts in production: those of ``keystead init`` serve clients, and those of ``keystead join`` replace them."""
 
 import json
+import shlex
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -75,6 +77,9 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     """It has no access key of the root user in clear, whose old one opens what was encrypted before the loss."""
     lost, new = hosts
     key, backup = str(lost.root / "operator_key"), str(tmp_path / "keystead.backup")
+    assert run_keystead_command("restore", backup, "--data", str(lost.state / INSTALL_STAGING_DIRECTORY)).returncode
+    refusal = run_keystead_command("init", "--operator-key", key, "--root", str(lost.root)).stderr
+    subprocess.run(shlex.split(refusal.partition("To set up an empty host instead, run: ")[2]), check=True)
     report = lost.provision("init", "--operator-key", key)
     lost.start()
     client = lost.create_client(report)
@@ -83,7 +88,9 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     run_json_command("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
     lost.kill()
 
+    assert run_keystead_command("restore", "missing", "--data", str(new.state / INSTALL_STAGING_DIRECTORY)).returncode
     run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
+    assert not (new.state / "restore-unfinished").exists()
     assert new.provision("init", "--operator-key", key)["access_key_id"] is None
     with allow_forked_services():
         new.start()

@@ -277,6 +277,10 @@ def restore(  # noqa: PLR0913 - one for each option
     as_json: JsonOption = False,
 ) -> None:
     """Restore a backup to a data directory, which must be new or empty."""
+    from keystead.host.restore_marker import mark_restore_begun
+
+    if not dry_run:
+        mark_restore_begun(data)
     if source is not None:
         if archive is not None or changes_from is not None or recovery_key is None:
             raise UsageError(

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.provision.systemd_units import find_last_error
 from keystead.admin.provision.unapplied_options import OPTIONS_OF_THE_RUN
 from keystead.admin.status.readiness import list_missing_items
 from keystead.cli.app import build_cli, run_cli
@@ -124,6 +125,38 @@ def test_other_data_is_not_mixed_with_that_of_a_complete_host(capsys: Capture, *
     assert host.run("init --operator-key other") == ExitStatus.REFUSED
     assert "this host already has keys" in capsys.readouterr().err
     assert read_all(host.root) == before
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    ["missing.backup", "--from target --recovery-key missing.key", "--from target", "x.backup --changes-from target"],
+)
+def test_init_creates_no_empty_domain_after_a_failed_restore(capsys, arguments):
+    host = ProductionHost(Path("host").absolute())
+    assert run_cli(["restore", *arguments.split(), "--data", str(host.state / "incoming")]) != 0
+    assert run_cli(["init", "--operator-key", "ada", "--root", str(host.root)]) == ExitStatus.REFUSED
+    assert "a new domain without your keys" in capsys.readouterr().err
+    assert not Path("ada").exists()
+
+
+def test_a_dry_run_or_a_restore_elsewhere_leaves_no_marker():
+    host = Host().init()
+    before = read_all(Path())
+    for data in ("new/var/lib/keystead/incoming --dry-run", "new/incoming", host.incoming):
+        assert run_cli(shlex.split(f"restore missing.backup --data {data}")) != 0
+    assert read_all(Path()) == before
+
+
+def test_a_damaged_recovery_key_is_not_replaced_by_a_new_one(capsys):
+    assert run_cli(["backup", "drill", "--from", ".", "--recovery-key", "access-key"]) == ExitStatus.REFUSED
+    assert "use another copy of the recovery key" in capsys.readouterr().err
+
+
+def test_the_error_of_a_service_is_shown_without_the_lines_around_it():
+    error = "keystead: strict = true requires protections; enable them"
+    log = ["keystead: an older error", error, "  to read it: keystead help", "Failed to configure loopback"]
+    assert find_last_error(log) == error
+    assert find_last_error(["Traceback", "  import x", "ImportError: x"]) == "import x ImportError: x"
 
 
 def test_the_placeholder_declares_no_encryption() -> None:

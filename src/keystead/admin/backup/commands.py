@@ -31,6 +31,7 @@ from keystead.host.data_directory import (
     locate_repository,
 )
 from keystead.host.directory_stamp import write_stamp
+from keystead.host.restore_marker import remove_restore_marker
 from keystead.host.safe_paths import resolve_private_directory, resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -168,6 +169,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
                 path.chmod(_PUBLIC_FILE_MODE)
             write_stamp(restored)
             restored.rename(work.parent / data.name)
+        remove_restore_marker(data)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
 

@@ -97,7 +97,7 @@ def read_recovery_key(path: Path) -> age.Identity:
     except FormatError:
         raise ForbiddenError(
             f"{path} exists, but is not a recovery key, or is damaged",
-            "name a file with one key that begins with AGE-SECRET-KEY-PQ-1, or a new file to create a key",
+            "use another copy of the recovery key, which is a file with one line that begins with AGE-SECRET-KEY-PQ-1",
         ) from None
 
 

@@ -17,6 +17,7 @@ from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
@@ -69,6 +70,7 @@ def initialize_host(
             return ExitStatus.DONE
         production_host.check_certificates_readable(options)
         if (installation := incoming.read_installation()) is None:
+            require_no_unfinished_restore(incoming.path)
             production_host.check_database(options)
             production_host.prepare_staging_directory(incoming, options)
             _create_domain(incoming, options, operators)

@@ -38,6 +38,7 @@ from keystead.host.config import pods, production, schema
 from keystead.host.config.service_table import TlsServerSettings, list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.plan import StartupPlan
+from keystead.host.restore_marker import remove_restore_marker
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.state_volume import require_state_volume
 from keystead.host.system import HostDisk, fsync_directory
@@ -205,7 +206,7 @@ def _fail_if_all_modules_crash(earlier_restarts: Mapping[str, int]) -> None:
         module = next(iter(earlier_restarts))
         error = systemd_units.read_last_error(module)
         raise UnreachableError(
-            f"the security modules cannot start. The log of {module} ends with: {error}",
+            f"the security modules cannot start. The log of {module} says: {error}",
             f"fix that, and run the command again. Their settings are in {production.CONFIGURATION_DIRECTORY}",
         )
 
@@ -245,6 +246,7 @@ def build_first_start_plan(
 def remove_staging_directory(incoming: DataDirectory) -> None:
     """Remove the staging directory after all its files have been installed."""
     finished = incoming.path.with_name(_STAGING_DIRECTORY_NAME_AFTER_INSTALL)
+    remove_restore_marker(incoming.path)
     incoming.path.rename(finished)
     _delete_used_staging_directory(finished)
 

@@ -114,9 +114,15 @@ def count_restarts(service: str) -> int:
 
 
 def read_last_error(service: str) -> str:
-    """Return the last two lines that a service has printed, which hold an error and its next step."""
+    """Return the last error in a service's log."""
     unit = f"_SYSTEMD_UNIT={format_unit_name(service)}.service"
-    return " ".join(run_command("journalctl", "--output=cat", "--lines=2", unit).split())
+    return find_last_error(run_command("journalctl", "--output=cat", "--lines=5", unit).splitlines())
+
+
+def find_last_error(lines: list[str]) -> str:
+    """Return the last of Keystead's messages, which lines of systemd may follow; else the last two lines."""
+    messages = [line for line in lines if line.startswith("keystead: ")]
+    return " ".join(line.strip() for line in messages[-1:] or lines[-2:])
 
 
 def run_command(*command: str) -> str:
