@@ -44,10 +44,10 @@ from keystead.cli.options import (
     is_data_directory_named,
 )
 from keystead.errors import OperatorError, UsageError
+from keystead.host import manual
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
-from keystead.output import manual
 
 app = typer.Typer(
     name="keystead",
@@ -281,7 +281,7 @@ def run_cli(arguments: list[str]) -> int:
         warn_about_ignored_options(commands, arguments)
         commands(arguments)
     except OperatorError as error:
-        print_message(error.problem, error.next_step, *manual.list_reading_hints(error.problem, error.next_step))
+        print_message(error.problem, error.next_step)
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
     except SystemExit as system_exit:
         return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)

@@ -34,7 +34,7 @@ _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE: Final = (
 _ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
     "AccessDeniedException": (
         errors.ForbiddenError,
-        "ask for that permission in the policy that the message names; see docs/how-to/users-and-roles.md",
+        "ask your administrator for that permission; see docs/how-to/users-and-roles.md",
     ),
     "NotFoundException": (errors.NotFoundError, "check the name and --region; keystead key list shows the keys"),
     "DisabledException": (

@@ -24,6 +24,7 @@ import msgspec
 
 from keystead import errors
 from keystead.core.printable import escape_unprintable
+from keystead.host.manual import list_reading_hints
 
 _STDOUT_DESCRIPTOR: Final = 1
 _STDERR_DESCRIPTOR: Final = 2
@@ -125,7 +126,8 @@ def reopen_closed_standard_streams() -> None:
 
 
 def _format_message(line: str, *details: str) -> str:
-    return _format_lines((f"keystead: {line}", *(f"  {detail}" for detail in details)))
+    hints = list_reading_hints(line, *details)
+    return _format_lines((f"keystead: {line}", *(f"  {detail}" for detail in (*details, *hints))))
 
 
 def _format_lines(lines: Iterable[str]) -> str:

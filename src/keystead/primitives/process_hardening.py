@@ -25,6 +25,11 @@ _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 _MCL_ONFAULT: Final = 4
 _PROC_STATUS_PATH: Final = Path("/proc/self/status")
+_REQUIREMENT_BY_PROTECTION: Final = {
+    "locked": " (needs an unlimited RLIMIT_MEMLOCK)",
+    "secret_memory": " (needs memfd_secret)",
+    "confined": " (needs seccomp filters)",
+}
 
 
 class HardeningStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,8 +91,9 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
         no_superuser=os.geteuid() != 0,
     )
     if strict and achieved.list_missing():
+        missing = (f"{name}{_REQUIREMENT_BY_PROTECTION.get(name, '')}" for name in achieved.list_missing())
         raise OperatorError(
-            f"strict = true requires protections that this host does not allow: {', '.join(achieved.list_missing())}",
+            f"strict = true requires protections that this host does not allow: {', '.join(missing)}",
             "enable them (see strict in docs/reference/configuration.md), or set strict = false",
         )
     return achieved

@@ -9,8 +9,8 @@ import pytest
 
 from keystead.cli.app import run_cli
 from keystead.errors import UsageError
+from keystead.host import manual, terminal
 from keystead.host.terminal import ExitStatus
-from keystead.output import manual
 
 ROOT = Path(__file__).parents[3]
 
@@ -44,6 +44,13 @@ def test_an_error_of_an_installed_program_says_how_to_read_its_page(
     monkeypatch.setattr("keystead.cli.app.build_cli", Mock(side_effect=UsageError("no", "see docs/how-to/upgrade.md")))
     assert run_cli(["up"]) == ExitStatus.USAGE
     assert capsys.readouterr().err.endswith("to read it: keystead help docs/how-to/upgrade.md\n")
+
+
+@pytest.mark.parametrize("show", [terminal.print_message, terminal.try_print_message])
+def test_a_warning_of_an_installed_program_says_how_to_read_its_page(show, monkeypatch, capfd):
+    monkeypatch.setattr(manual, "_PACKAGE_DIRECTORY", ROOT)
+    show("objects are not in a backup; see docs/how-to/store-objects.md")
+    assert capfd.readouterr().err.endswith("to read it: keystead help docs/how-to/store-objects.md\n")
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ from keystead.core.identities.fetch_report import list_issuer_key_download_failu
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
-from keystead.host import builtin_database, data_directory, service_names, terminal
+from keystead.host import builtin_database, data_directory, manual, service_names, terminal
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     DOMAIN_MEMBERSHIP_HEALTH_COMPONENT,
@@ -42,7 +42,6 @@ from keystead.host.endpoint import (
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
-from keystead.output import manual
 from keystead.output.formatting import create_console, create_table, format_command, format_time
 from keystead.persistence import emergency_switch, lost_changes, rolled_back_keys
 from keystead.persistence.database import Database

@@ -15,9 +15,9 @@ def list_reading_hints(*messages: str) -> list[str]:
 
     Returns none in a checkout, where the path itself leads to the page.
     """
-    if not _is_manual_packaged():
-        return []
     pages = dict.fromkeys(_PAGE_PATTERN.findall(" ".join(messages)))
+    if not pages or not _is_manual_packaged():
+        return []
     return [f"to read it: keystead help {page}" for page in pages]
 
 
