@@ -416,7 +416,7 @@ async def _migrate_repository(repository: str) -> None:
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot write the repository {format_display_name(repository)}: {error}",
-            "check its permissions, or restore it from a backup",
+            "check that the database is running and writable; restore a backup only if it is damaged",
             is_transient=isinstance(error, RepositoryBusy),
         ) from None
 

@@ -103,9 +103,9 @@ def test_the_repository_is_brought_up_to_date_first(tmp_path: Path) -> None:
 
 
 def test_startup_fails_with_an_unwritable_repository(tmp_path: Path) -> None:
-    """The error names the file."""
+    """A PostgreSQL server that is still starting causes the same error, and needs no restore."""
     (tmp_path / "repository.sqlite").mkdir()
-    with pytest.raises(OperatorError, match=r"cannot write the repository .*repository\.sqlite"):
+    with pytest.raises(OperatorError, match=r"cannot write the repository .*repository\.sqlite.*only if it is damaged"):
         serve(write_coordinator_configuration(tmp_path, PARTIES.state.domain.hex()))
 
 
