@@ -1,6 +1,7 @@
 """Client of the S3-compatible object store that holds the encrypted objects."""
 
 import re
+import ssl
 from collections.abc import AsyncIterable, Callable, Mapping
 from http import HTTPStatus
 from typing import Final
@@ -95,11 +96,14 @@ class ObjectStore:
 
     async def start(self) -> None:
         """Open the connection pools."""
-        self._short_pool, self._streaming_pool = self._open_pool(_MAX_CONCURRENT_SHORT_REQUESTS), self._open_pool(0)
+        # Loading the system's certificate authorities takes a tenth of a second. True is aiohttp's default.
+        tls = True if URL(self._url).scheme == "http" else create_client_context()
+        self._short_pool = self._open_pool(_MAX_CONCURRENT_SHORT_REQUESTS, tls=tls)
+        self._streaming_pool = self._open_pool(0, tls=tls)
 
-    def _open_pool(self, max_connections: int) -> aiohttp.ClientSession:
+    def _open_pool(self, max_connections: int, *, tls: ssl.SSLContext | bool) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=max_connections, ssl=create_client_context()),
+            connector=aiohttp.TCPConnector(limit=max_connections, ssl=tls),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=5.0, sock_read=_READ_TIMEOUT_SECONDS),
             auto_decompress=False,
             skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding", "Content-Type"),

@@ -7,6 +7,7 @@ import pytest
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
+from keystead.primitives.tls import create_client_context
 from keystead.services.storage.object_store import ObjectStore, StoreError
 
 HEAD = b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n"
@@ -84,3 +85,21 @@ def test_headers_reach_the_store_as_clients_sent_them():
     assert "\r\nexpires: voilà\r\n".encode() in heard[0]
     with pytest.raises(ServiceError, match="InvalidArgument"):
         request_from_scripted_store(HEAD % (b"200 OK", 0), expires="voil\xe0")
+
+
+@pytest.mark.parametrize(("scheme", "context_count"), [("http", 0), ("https", 1)])
+def test_certificate_authorities_are_loaded_once_and_only_for_https(monkeypatch, scheme, context_count):
+    contexts = []
+
+    def create_context():
+        contexts.append(create_client_context())
+        return contexts[-1]
+
+    async def start_and_close():
+        store = ObjectStore(f"{scheme}://127.0.0.1:1", Signer("key", "secret", "us-east-1"), HostClock())
+        await store.start()
+        await store.close()
+
+    monkeypatch.setattr("keystead.services.storage.object_store.create_client_context", create_context)
+    asyncio.run(start_and_close())
+    assert len(contexts) == context_count
