@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from html import escape
 from typing import Any, Final
 
-_FORBIDDEN_CHARACTER: Final = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+FORBIDDEN_CHARACTER: Final = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that no XML document can contain, even escaped (XML 1.0, section 2.2)."""
 
 
@@ -22,7 +22,7 @@ def write_xml(root: str, content: object, namespace: str, *, replacement: str, i
 
 def _write_content(content: Any, replacement: str, item_name: str) -> str:  # noqa: ANN401 - nested to any depth
     if isinstance(content, str | int):
-        text = _FORBIDDEN_CHARACTER.sub(replacement, str(content))
+        text = FORBIDDEN_CHARACTER.sub(replacement, str(content))
         return escape(text, quote=False).replace("\r", "&#13;")  # parsers turn a literal CR into a line feed
     if isinstance(content, Mapping):
         content = content.items()

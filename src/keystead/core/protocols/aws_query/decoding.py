@@ -18,6 +18,7 @@ from keystead.core.protocols.aws_json.constraints import (
     iter_constraints,
 )
 from keystead.core.protocols.aws_json.model import Shape
+from keystead.core.protocols.xml_writer import FORBIDDEN_CHARACTER
 from keystead.errors import ServiceError
 
 CONTENT_TYPE: Final = "application/x-www-form-urlencoded"
@@ -42,8 +43,6 @@ _TYPE_DESCRIPTIONS: Final[Mapping[type, str]] = {
 }
 _LIST_MEMBER_NAME: Final = "member"
 _PERCENT_ENCODED_PATTERN: Final = re.compile(rb"(?:[^%]|%[0-9A-Fa-f]{2})*")
-INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""Matches characters that an XML response cannot contain."""
 
 Value: TypeAlias = "str | Mapping[str, Value] | Sequence[Value]"
 S = TypeVar("S", bound=Shape)
@@ -96,7 +95,7 @@ def _decode_component(encoded: bytes) -> str:
         text = unquote_to_bytes(encoded.replace(b"+", b" ")).decode()
     except UnicodeDecodeError:
         raise build_validation_error("A parameter is not valid UTF-8.") from None
-    if INVALID_XML_CHARACTERS.search(text):
+    if FORBIDDEN_CHARACTER.search(text):
         raise build_validation_error("A parameter has a character that is not allowed.")
     return text
 
