@@ -48,7 +48,7 @@ long-tests: development ## measure which unit tests take too long for make check
 # There are more workers than cores, because tests also wait. A test in tests/walk runs API_COVERAGE_TESTS.
 test: system-packages development $(CLIENTS)/.installed ## run the linters and all tests except those of make soak
 	@$(MAKE) --no-print-directory --jobs=2 lint $(VENV)/.compiled-tests
-	$(PYTEST) -n 4 -m "not soak" $(addprefix --ignore=,$(API_COVERAGE_TESTS) $(SOAK_ONLY_TESTS))
+	$(PYTEST) -n 3 -m "not soak" $(addprefix --ignore=,$(API_COVERAGE_TESTS) $(SOAK_ONLY_TESTS))
 
 # setpriv ends the soak if make gets SIGKILL, which make cannot forward.
 soak: soak-options soak-setup ## run the long tests that have not passed on this source, stalest first; needs root, and first installs their programs; MINUTES=60 JOBS=2 UNITS="hosts/ fuzzing/"

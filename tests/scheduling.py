@@ -1,15 +1,40 @@
 """A pytest plugin that puts all tests into one queue."""
 
+from itertools import islice
 from math import inf
 
 import pytest
+from xdist.scheduler import LoadGroupScheduling
 
 PROCESS_TEST_DIRECTORIES = ("walk", "scenarios", "integration", "acceptance")
 IN_MEMORY_DIRECTORIES = ("simulation", "properties", "model", "fuzzing", "vectors", "unit")
 DIRECTORY_ORDER = (*PROCESS_TEST_DIRECTORIES, *IN_MEMORY_DIRECTORIES)
-"""Short tests come last, so that all workers finish together. Other directories come first."""
+"""Other directories come first. The workers meet among the short tests, and so finish together."""
 SHARED_INSTALLATIONS = {"service", "kmip_service", "storage"}
 """Fixtures that run until the last acceptance test. They start late, because idle services use the CPU too."""
+_MAX_PENDING_GROUPS = 3
+"""xdist gives a worker the next group only when at most two of its tests are pending."""
+
+
+class TwoEndedScheduling(LoadGroupScheduling):
+    """Lets every second worker take its tests from the end of the queue.
+
+    In-memory tests then use the CPU while the others wait. More tests with processes at a time would also fill those
+    gaps, but each would take longer, and its idle services and paced clients use the CPU for as long as it runs.
+    """
+
+    def _assign_work_unit(self, node):
+        if self.nodes.index(node) % 2:
+            self.workqueue.move_to_end(next(reversed(self.workqueue)), last=False)
+        super()._assign_work_unit(node)
+
+    def _pending_of(self, workload):
+        # xdist would look at every test that the worker has ever had, after each test.
+        return super()._pending_of(dict(islice(reversed(workload.items()), _MAX_PENDING_GROUPS)))
+
+
+def pytest_xdist_make_scheduler(config, log):
+    return TwoEndedScheduling(config, log) if config.getvalue("dist") == "loadgroup" else None
 
 
 def get_directory(item: pytest.Item) -> str:

@@ -1,4 +1,4 @@
-"""The selection of tests for ``make check``, and the ports that tests get."""
+"""How tests are selected, scheduled and reported, and the ports that they get."""
 
 import subprocess
 import sys
@@ -26,3 +26,50 @@ def test_neither_the_kernel_nor_another_worker_takes_a_port_before_it_is_bound()
     first_ephemeral = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert len(ports) == 3
     assert max(ports) < first_ephemeral
+
+
+MIXED_TESTS = """
+import pytest
+
+@pytest.fixture
+def broken_setup():
+    raise ValueError
+
+@pytest.fixture
+def broken_teardown():
+    yield
+    raise ValueError
+
+@pytest.fixture(autouse=True)
+def earlier_tests(request, names=[]):
+    yield names
+    names.append(request.node.name)
+
+def test_first(earlier_tests):
+    assert not earlier_tests
+
+def test_setup(broken_setup): ...
+
+def test_call():
+    raise ValueError
+
+def test_teardown(broken_teardown): ...
+
+def test_skipped():
+    pytest.skip()
+
+def test_last(earlier_tests):
+    assert not earlier_tests
+"""
+
+
+@pytest.mark.slow
+def test_workers_start_at_both_ends_of_the_queue_and_report_every_outcome(tmp_path):
+    (tmp_path / "test_mixed.py").write_text(MIXED_TESTS)
+    plugins = ("-p", "xdist.plugin", "-p", "tests.scheduling", "-p", "tests.reporting")
+    options = ("-q", "-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
+    environment = {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", *plugins, *options]
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert "1 failed, 3 passed, 1 skipped, 2 errors" in result.stdout, result.stdout
+    assert result.returncode == pytest.ExitCode.TESTS_FAILED
