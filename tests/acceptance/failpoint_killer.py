@@ -27,7 +27,7 @@ MAX_KILLS_BY_STEP = {
 }
 """Kills per round on one side of a step, for steps that a service would repeat forever without progress."""
 DEFAULT_MAX_KILLS = 12
-_POLL_INTERVAL_SECONDS = 0.004
+_POLL_INTERVAL_SECONDS = 0.02
 _PROGRESS_QUERY = """
 SELECT (SELECT count(*) FROM domain_tokens WHERE stage IS NOT NULL),
        (SELECT min(stage) FROM domain_tokens WHERE stage <> 3),

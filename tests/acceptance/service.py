@@ -240,6 +240,14 @@ class Service:
         message = f"no process is running for {name}\n{self.read_logs()}"
         raise AssertionError(message)
 
+    def find_object_store(self) -> psutil.Process:
+        """Return the process of the embedded object store, which the fork server never starts."""
+        for process in psutil.Process().children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                if process.name() == "weed" and Path(process.cwd()) == self.data:
+                    return process
+        raise AssertionError(f"the object store is not running\n{self.read_logs()}")
+
     def _list_real_processes(self) -> Iterator[psutil.Process]:
         yield from psutil.Process(self._process.pid).children(recursive=True)
         # The children of a forked supervisor descend from the fork server.

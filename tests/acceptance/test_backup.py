@@ -46,7 +46,7 @@ def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp
     with running_keystead(tmp_path / "data") as service:
         _, ciphertext = create_key_and_ciphertext(service)
         kill_process_tree(service)
-    with running_keystead(tmp_path / "data") as service:
+    with allow_forked_services(), running_keystead(tmp_path / "data") as service:
         assert decrypt(service, ciphertext) == b"before the loss"
 
 

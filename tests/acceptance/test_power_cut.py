@@ -22,6 +22,7 @@ from tests.acceptance.observed_modules import read_audit_trails
 from tests.acceptance.service import Service, running_keystead
 from tests.acceptance.test_chaos import kill_process_tree, list_process_tree
 from tests.acceptance.test_every_durable_step import run_client_load
+from tests.forking.programs import allow_forked_services
 from tests.simulators.history import History
 from tests.simulators.invariants import check_invariants
 
@@ -85,7 +86,8 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
                 service = stack.enter_context(running_keystead(data, *same_port, environment=armed))
                 wait_until_stopped(service, ask)
             kill_process_tree(service)
-            service = stack.enter_context(running_keystead(data, *same_port))
+            with allow_forked_services():
+                service = stack.enter_context(running_keystead(data, *same_port))
             domain_operator, limit = DomainOperator(service), time.monotonic() + RECOVERY_TIMEOUT_SECONDS
             while (
                 domain_operator.read_installation_status().in_flight is not None

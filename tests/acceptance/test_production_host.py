@@ -97,7 +97,7 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     assert retry_until_success(lambda: new.create_client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
 
     run_json_command("restore", backup, "--data", str(tmp_path / "restored"))
-    with running_keystead(tmp_path / "restored") as service:
+    with allow_forked_services(), running_keystead(tmp_path / "restored") as service:
         service.environment |= {
             "AWS_ACCESS_KEY_ID": report["access_key_id"],
             "AWS_SECRET_ACCESS_KEY": report["secret_access_key"],

@@ -22,7 +22,7 @@ from tests.acceptance.service import running_keystead
 from tests.acceptance.test_storage_service import create_object_store_client
 from tests.effort import choose_repetitions
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.xdist_group("s3-model")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model")]
 DRAFT = {"Key": "state", "Value": "draft"}
 EXPIRE_DRAFTS = {
     "Rules": [{"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT}, "Expiration": {"Date": FUTURE_DATES[0]}}]

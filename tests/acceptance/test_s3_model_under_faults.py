@@ -22,7 +22,6 @@ from tests.acceptance.s3_model.targets import (
     NO_RETRIES,
     create_backend,
     create_target,
-    find_embedded_store,
     stranding_new_version,
 )
 from tests.acceptance.service import running_keystead
@@ -177,7 +176,7 @@ def test_killed_object_store(installation, target):
         return False
 
     def restart(delay_seconds):
-        weed = find_embedded_store(installation)
+        weed = installation.find_object_store()
         Event().wait(delay_seconds)
         weed.kill()
         installation.wait_for_line("object-store ended")

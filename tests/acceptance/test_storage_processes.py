@@ -16,20 +16,15 @@ from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
 from tests.cluster.control_plane import poll_until
+from tests.forking.programs import allow_forked_services
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 OPTIONS = ("--storage", "--storage-port", "0")
 RESTART_RETRIES = {"total_max_attempts": 10, "mode": "standard"}
 """Retries of clients that go on while the object store starts again."""
 
 
-def find_object_store_process(service: Service) -> psutil.Process:
-    """Return the process of the object store."""
-    family = psutil.Process(service.process.pid).children(recursive=True)
-    (found,) = [process for process in family if process.name() == "weed"]
-    return found
-
-
+@pytest.mark.real_processes
 def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> None:
     """The object store is started again after it was killed, and dies with ``keystead up``.
 
@@ -39,28 +34,29 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
         client = service.create_s3_client(retries=RESTART_RETRIES)
         client.create_bucket(Bucket="documents")
         client.put_object(Bucket="documents", Key="first", Body=b"before")
-        former = find_object_store_process(service)
+        former = service.find_object_store()
         former.kill()
         service.wait_for_line("object-store ended (signal 9) and is started again")
         client.put_object(Bucket="documents", Key="second", Body=b"after")
         family = psutil.Process(service.process.pid).children(recursive=True)
-        assert find_object_store_process(service) in family
+        assert service.find_object_store() in family
         service.process.kill()
         assert psutil.wait_procs(family, timeout=30)[1] == []
     supplied = tmp_path / "weed"
     supplied.symlink_to(find_seaweedfs_executable())
-    with running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
-        assert find_object_store_process(service).cmdline()[0] == str(supplied)
+    with allow_forked_services(), running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
+        assert service.find_object_store().cmdline()[0] == str(supplied)
         client = service.create_s3_client(retries=RESTART_RETRIES)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
     assert found == [b"before", b"after"]
 
 
+@pytest.mark.real_processes
 def test_the_ports_of_the_object_store_stay_reserved_while_it_restarts(tmp_path):
     """Otherwise the kernel could give one to another program, and the object store could not start again."""
     with running_keystead(tmp_path / "data", *OPTIONS) as service:
         ports = json.loads((service.data / OBJECT_STORE_DIRECTORY / "ports.json").read_text())
-        store = find_object_store_process(service)
+        store = service.find_object_store()
         supervisor = store.parent()
         supervisor.suspend()
         try:
@@ -75,13 +71,13 @@ def test_the_ports_of_the_object_store_stay_reserved_while_it_restarts(tmp_path)
         assert service.create_s3_client(retries=RESTART_RETRIES).list_buckets()["Buckets"] == []
 
 
+@pytest.mark.real_processes("storage")
 def test_idle_connections_do_not_delay_shutdown(tmp_path: Path) -> None:
     """Clients keep them for later requests. A request in progress may take half a minute."""
     with running_keystead(tmp_path / "data", *OPTIONS) as service:
         client = service.create_s3_client()
         client.list_buckets()
-        family = psutil.Process(service.process.pid).children(recursive=True)
-        (storage,) = [process for process in family if "storage" in process.cmdline()]
+        storage = service.find_process("storage")
         storage.terminate()
         storage.wait(20)
         service.wait_for_line("storage ended")

@@ -12,8 +12,6 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-import psutil
-
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.radosgw import Gateway
 from tests.acceptance.s3_model.client import BucketClient
@@ -63,11 +61,6 @@ def create_backend(service: Service, gateway: Gateway | None) -> Backend:
     return Backend(configuration["object_store"], service.data / configuration["object_store_credentials"])
 
 
-def find_embedded_store(service: Service) -> psutil.Process:
-    children = psutil.Process(service.process.pid).children(recursive=True)
-    return next(process for process in children if process.name() == "weed")
-
-
 def run_embedded_maintenance(service: Service) -> None:
     """Run the commands that the embedded SeaweedFS runs once an hour, which apply the lifecycle rules."""
     settings = tomllib.loads((service.data / "object-store" / "master.toml").read_text())
@@ -115,7 +108,7 @@ def _run_weed_shell(service: Service, commands: str) -> None:
     _, _, filer, filer_grpc, master, master_grpc, *_ = json.loads((directory / "ports.json").read_text())
     servers = (f"-master=127.0.0.1:{master}.{master_grpc}", f"-filer=127.0.0.1:{filer}.{filer_grpc}")
     subprocess.run(
-        [find_embedded_store(service).exe(), f"-config_dir={directory.name}", "shell", *servers],
+        [service.find_object_store().exe(), f"-config_dir={directory.name}", "shell", *servers],
         input=commands.encode(),
         cwd=service.data,
         env={"HOME": str(directory)},
