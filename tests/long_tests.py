@@ -10,7 +10,7 @@ from statistics import mean
 import pytest
 
 LIST_FILE = Path(__file__).with_suffix(".txt")
-QUICK_SHARE_OF_TIME = 0.25
+QUICK_SHARE_OF_TIME = 0.15
 """The quickest tests that together take this share of the time stay. A share does not depend on the machine."""
 CONSISTENCY_TESTS = (
     "tests/unit/test_",

@@ -3,10 +3,13 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 from benchmarks import stages
 from benchmarks.report import Options
 
 
+@pytest.mark.slow
 def test_stages_measures_each_process() -> None:
     """With ten rounds, which say nothing about speed."""
     figures = stages.measure(Options(seconds=10 / stages.ROUNDS_PER_SECOND, rounds=1, keys=0))

@@ -221,6 +221,7 @@ def test_every_command_option_and_argument_is_explained(path: Path_) -> None:
         assert parameter.help, parameter.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", COMMANDS_BY_PATH, ids=" ".join)
 def test_every_command_has_help_by_its_short_name(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
     """``-h`` prints the same as ``--help``."""
