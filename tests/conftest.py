@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.effort import SOAK_MULTIPLIER
+from tests.simulators.quick_signatures import verify_signatures_once
 
 GC_THRESHOLD_OBJECTS = 100_000
 """With Python's default of 700, the collector would scan the same objects again and again."""
@@ -41,3 +42,9 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD_OBJECTS)
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtestloop() -> Generator[None, object, object]:
+    with verify_signatures_once():
+        return (yield)

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Callable
+from functools import cache
 from io import StringIO
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,7 @@ from alembic.config import Config
 from alembic.script import ScriptDirectory
 
 ENGINES: Final = ("sqlite", "postgresql")
+DIRECTORIES: Final = (*ENGINES, *(f"{engine}_downgrades" for engine in ENGINES))
 MIGRATIONS: Final = Path(__file__).parents[1] / "src" / "keystead" / "persistence" / "migrations"
 
 
@@ -46,14 +48,15 @@ def _make_configuration(dialect: str) -> Config:
     return configuration
 
 
-SCRIPTS_BY_DIRECTORY: Final = {engine: render_upgrades(engine) for engine in ENGINES} | {
-    f"{engine}_downgrades": render_downgrades(engine) for engine in ENGINES
-}
-"""The SQL scripts by directory and revision."""
+@cache
+def render_directory(directory: str) -> dict[str, str]:
+    """Return the SQL scripts of one of ``DIRECTORIES``, by revision."""
+    engine, _, downgrades = directory.partition("_")
+    return render_downgrades(engine) if downgrades else render_upgrades(engine)
 
 
 if __name__ == "__main__":
-    for folder, scripts in SCRIPTS_BY_DIRECTORY.items():
+    for folder in DIRECTORIES:
         (MIGRATIONS / folder).mkdir(exist_ok=True)
-        for name, sql in scripts.items():
+        for name, sql in render_directory(folder).items():
             (MIGRATIONS / folder / f"{name}.sql").write_text(sql)

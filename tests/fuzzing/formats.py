@@ -75,10 +75,10 @@ def check(data):
         assert _reencode(data[0] % len(_FORMATS), data[1:]) in (None, data[1:])
 
 
-_ENCODED = dict.fromkeys(
-    blob for file in sorted(_VECTORS) for blob in _extract_blobs(json.loads(file.read_text())) if blob
-)
-SEEDS = tuple(
-    bytes((number,)) + blob for blob in _ENCODED for number in range(len(_FORMATS)) if _reencode(number, blob) == blob
-)
-"""Each test vector, once for every format that decodes it."""
+class Seeds:
+    """Each test vector, once for every format that decodes it. That takes seconds, so an import does not do it."""
+
+    def __iter__(self):
+        blobs = (blob for file in sorted(_VECTORS) for blob in _extract_blobs(json.loads(file.read_text())) if blob)
+        for blob in dict.fromkeys(blobs):
+            yield from (bytes((number,)) + blob for number in range(len(_FORMATS)) if _reencode(number, blob) == blob)

@@ -1,6 +1,6 @@
 """The parsers of untrusted input, each with its check and seeds (``python -m tests.fuzzing``)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from tests.fuzzing import (
@@ -21,7 +21,7 @@ class Target(NamedTuple):
     """A fuzz target. An input fails if ``check`` raises, or if it takes too much time or memory."""
 
     check: Callable[[bytes], None]
-    seeds: tuple[bytes, ...]
+    seeds: Iterable[bytes]
     inputs: int
     """Thousands of inputs in a soak; about ten million for all targets together."""
 
@@ -42,7 +42,7 @@ TARGETS = {
     "KMIP": Target(kmip_requests.check, kmip_requests.SEEDS, 500),
     "XML": Target(documents.check_xml, documents.XML_SEEDS, 800),
     "policies": Target(documents.check_policy, documents.POLICY_SEEDS, 1_000),
-    "tokens, records and messages": Target(formats.check, formats.SEEDS, 1_500),
+    "tokens, records and messages": Target(formats.check, formats.Seeds(), 1_500),
     "OpenSSH": Target(foreign_formats.check_openssh, foreign_formats.OPENSSH_SEEDS, 500),
     "age headers": Target(foreign_formats.check_age_header, foreign_formats.AGE_SEEDS, 100),
     "attestation documents": Target(foreign_formats.check_attestation, foreign_formats.ATTESTATION_SEEDS, 1_000),

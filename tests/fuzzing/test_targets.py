@@ -23,7 +23,7 @@ def mutate_seed(seeds, dice):
 
 @pytest.mark.parametrize("name", TARGETS)
 def test_mutated_input_is_parsed_unambiguously_or_rejected(name):
-    check, seeds, _ = TARGETS[name]
+    check, seeds = TARGETS[name].check, tuple(TARGETS[name].seeds)
     for data in seeds:
         check(data)
     with use_random_seed() as seed:

@@ -1,6 +1,7 @@
 """No reachable state of promise, release and abandon forks or blocks the domain, and each rule is necessary."""
 
 from dataclasses import fields, replace
+from functools import cache
 from typing import Final
 
 import pytest
@@ -95,13 +96,19 @@ def test_every_rule_is_tested() -> None:
     assert CASE_BY_NECESSARY_RULE.keys() | REDUNDANT_RULES == {rule.name for rule in fields(Guards)}
 
 
-@pytest.mark.parametrize("rule", CASE_BY_NECESSARY_RULE)
-def test_every_rule_is_necessary(rule: str) -> None:
-    """Without it the domain forks or blocks. So the model can detect both."""
+@cache
+def find_counterexample(rule: str) -> tuple[str, ...]:
+    """Return the shortest sequence of actions that forks or blocks the domain without the rule."""
     case = (CASES | LARGE_CASES)[CASE_BY_NECESSARY_RULE[rule]]
     with pytest.raises(InvariantViolation) as breach:
         explore_and_count_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
-    assert len(breach.value.trace) <= 13
+    return breach.value.trace
+
+
+@pytest.mark.parametrize("rule", CASE_BY_NECESSARY_RULE)
+def test_every_rule_is_necessary(rule: str) -> None:
+    """Without it the domain forks or blocks. So the model can detect both."""
+    assert len(find_counterexample(rule)) <= 13
 
 
 @pytest.mark.slow

@@ -1,14 +1,12 @@
 """Replays the model's counterexamples, which need a missing rule, on real modules, which have the rule."""
 
-from dataclasses import replace
 from typing import Final
 
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, RecoverDomain, RemoveMember
-from tests.model.explorer import InvariantViolation
-from tests.model.no_fork import Case, Guards
-from tests.model.test_no_fork import CASE_BY_NECESSARY_RULE, CASES, LARGE_CASES, explore_and_count_states
+from tests.model.no_fork import Case
+from tests.model.test_no_fork import CASE_BY_NECESSARY_RULE, CASES, LARGE_CASES, find_counterexample
 from tests.simulators.hostile_coordinator import AdversarialDomain, TokenHistory
 from tests.simulators.modules import ModuleHost
 
@@ -82,11 +80,8 @@ class Replay:
 
 def replay_counterexample(rule: str) -> tuple[Replay, list[str]]:
     """Return the replay of what goes wrong without a rule, and the refused actions."""
-    case = (CASES | LARGE_CASES)[CASE_BY_NECESSARY_RULE[rule]]
-    with pytest.raises(InvariantViolation) as breach:
-        explore_and_count_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
-    telling = Replay(case)
-    return telling, telling.run(breach.value.trace)
+    telling = Replay((CASES | LARGE_CASES)[CASE_BY_NECESSARY_RULE[rule]])
+    return telling, telling.run(find_counterexample(rule))
 
 
 @pytest.mark.parametrize("rule", sorted(RULES_AGAINST_FORKS))

@@ -23,12 +23,20 @@ _VERIFICATION_CACHE_SIZE = 10_000
 
 @contextmanager
 def use_quick_signatures() -> Iterator[None]:
-    """Replace ML-DSA-65 for the duration of the block, and verify each valid Ed25519 signature only once."""
+    """Replace ML-DSA-65 for the duration of the block."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(signatures, "MLDSA65PrivateKey", DigestKey)
         patch.setattr(signatures, "MLDSA65PublicKey", DigestKey)
+        yield
+
+
+@contextmanager
+def verify_signatures_once() -> Iterator[None]:
+    """Remember the signatures that the real algorithms accept, because every simulated module verifies the same."""
+    with pytest.MonkeyPatch.context() as patch:
         for module in (signatures, openssh):
             patch.setattr(module, "Ed25519PublicKey", _cache_verifications(module.Ed25519PublicKey))
+        patch.setattr(signatures, "MLDSA65PublicKey", _cache_verifications(signatures.MLDSA65PublicKey))
         yield
 
 

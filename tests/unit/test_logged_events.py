@@ -4,6 +4,7 @@ import ast
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -29,6 +30,11 @@ def find_logging_calls() -> Iterator[tuple[str, str, set[str], bool]]:
                 yield from find_notification_events(path, node)
             elif isinstance(node, ast.Call):
                 yield from parse_logging_call(path, node)
+
+
+@cache
+def list_logging_calls() -> list[tuple[str, str, set[str], bool]]:
+    return list(find_logging_calls())
 
 
 def parse_logging_call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, set[str], bool]]:
@@ -78,7 +84,7 @@ def test_the_page_has_each_event_with_its_fields() -> None:
     """Neither more nor less, unless fields depend on the host."""
     logged: dict[str, list[set[str]]] = defaultdict(list)
     open_ended = set()
-    for _, event, fields, is_complete in find_logging_calls():
+    for _, event, fields, is_complete in list_logging_calls():
         logged[event].append(fields)
         if not is_complete:
             open_ended.add(event)
@@ -95,7 +101,7 @@ def test_the_page_has_each_event_with_its_fields() -> None:
 
 def test_events_with_a_computed_name_are_known() -> None:
     """Where the test above cannot see the name, the list says which ones there are, and with which fields."""
-    computed = [(file, fields) for file, event, fields, _ in find_logging_calls() if not event]
+    computed = [(file, fields) for file, event, fields, _ in list_logging_calls() if not event]
     assert sorted(file for file, _ in computed) == sorted(
         file for file, parts in COMPUTED_EVENTS.items() for _ in parts
     )

@@ -18,22 +18,22 @@ from keystead.persistence.sqlite import (
     undo_upgrade,
     upgrade,
 )
-from tools.render_migrations import MIGRATIONS, SCRIPTS_BY_DIRECTORY, render_upgrades
+from tools.render_migrations import DIRECTORIES, MIGRATIONS, render_directory
 
 STORED_SCRIPTS = {path.stem: path.read_text() for path in (MIGRATIONS / "sqlite").iterdir()}
 
 
-@pytest.mark.parametrize("folder", SCRIPTS_BY_DIRECTORY)
+@pytest.mark.parametrize("folder", DIRECTORIES)
 def test_the_stored_sql_matches_the_rendered_revisions(folder: str) -> None:
     """After a change of a revision, run ``python tools/render_migrations.py``."""
-    assert SCRIPTS_BY_DIRECTORY[folder] == {path.stem: path.read_text() for path in (MIGRATIONS / folder).iterdir()}
+    assert render_directory(folder) == {path.stem: path.read_text() for path in (MIGRATIONS / folder).iterdir()}
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_revisions_leave_the_last_release_working(engine: str) -> None:
     """Since the first release, they only add what it can do without, and can be undone."""
-    later = {name: script for name, script in SCRIPTS_BY_DIRECTORY[engine].items() if name > "0006"}
-    assert SCRIPTS_BY_DIRECTORY[f"{engine}_downgrades"].keys() == later.keys()
+    later = {name: script for name, script in render_directory(engine).items() if name > "0006"}
+    assert render_directory(f"{engine}_downgrades").keys() == later.keys()
     harmless = r"CREATE (TABLE|INDEX)|UPDATE alembic_version|ALTER TABLE \w+ ADD COLUMN ((?!.*NOT NULL)|.*DEFAULT)"
     statements = [one.strip() for one in re.sub("--.*", "", "".join(later.values())).split(";") if one.strip()]
     assert [one for one in statements if not re.match(harmless, one)] == []
@@ -41,13 +41,13 @@ def test_revisions_leave_the_last_release_working(engine: str) -> None:
 
 def test_postgresql_orders_text_by_its_bytes() -> None:
     """SQLite does so anyway, and pages follow that order."""
-    script = "\n".join(render_upgrades("postgresql").values())
+    script = "\n".join(render_directory("postgresql").values())
     assert len(re.findall(r" TEXT ", script)) == len(re.findall(r' TEXT COLLATE "C" ', script)) > 0
 
 
 def test_revision_ids_sort_in_the_order_of_the_chain() -> None:
     """The runner sorts by name, so names must follow descent."""
-    ids = list(render_upgrades("sqlite"))
+    ids = list(render_directory("sqlite"))
     assert ids == sorted(ids)
     assert all(re.fullmatch("[0-9]{4}", each) for each in ids)
 
