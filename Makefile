@@ -18,7 +18,8 @@ INSTALL_CONDA_PACKAGES = $(BIN)/python -m tools.install_conda_packages --replace
 NPM = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" npm --ignore-scripts --no-audit --no-fund --loglevel=error
 LOCK := uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-emit-index-url --no-annotate
 BIOME = $(NPM) --prefix tools/biome exec --no -- biome
-PYTEST = $(BIN)/python -m pytest -q --dist loadgroup --no-loadscope-reorder
+# A restarted worker would retry the test that crashed it.
+PYTEST = $(BIN)/python -m pytest -q --dist loadgroup --no-loadscope-reorder --max-worker-restart=0
 QUICK_PYTEST = $(PYTEST) -n 2 -p tests.long_tests -m "not slow" --hypothesis-profile=quick tests/unit
 API_COVERAGE_TESTS := $(shell cat tests/walk/suite)
 SOAK_ONLY_TESTS = $(shell cat tests/soak/soak-only.txt)
@@ -43,7 +44,7 @@ check: lint ## run the linters and the quick unit tests; do this before every co
 	$(QUICK_PYTEST)
 
 long-tests: development ## measure which unit tests take too long for make check; needs an idle machine
-	$(QUICK_PYTEST) --list-long-tests
+	$(QUICK_PYTEST) --list-long-tests --durations=10
 
 # There are more workers than cores, because tests also wait. A test in tests/walk runs API_COVERAGE_TESTS.
 test: system-packages development $(CLIENTS)/.installed ## run the linters and all tests except those of make soak

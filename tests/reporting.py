@@ -1,21 +1,31 @@
-"""A pytest plugin that sends one report instead of five messages for each test that passes in a quiet worker.
+"""A pytest plugin that keeps the workers of a quiet run from sending messages that nobody would see.
 
-Most tests take a few milliseconds, which is as long as xdist needs to send and decode those messages.
+Most tests take a few milliseconds, which is as long as xdist needs to send and decode five messages for each.
 """
 
+from collections.abc import Callable
+from functools import partial
+
 import pytest
-from _pytest.runner import runtestprotocol
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-    if not hasattr(item.config, "workerinput") or item.config.get_verbosity() >= 0:
-        return None
-    reports = runtestprotocol(item, log=False, nextitem=nextitem)
-    if [report.outcome for report in reports] == ["passed"] * 3:
-        setup, call, teardown = reports
-        call.duration += setup.duration + teardown.duration
-        reports = [call]
-    for report in reports:
-        item.ihook.pytest_runtest_logreport(report=report)
-    return True
+def is_needed(event: str, report: dict | None) -> bool:
+    if event != "testreport":
+        return event not in {"logstart", "logfinish"}
+    has_teardown_output = any(title.endswith("teardown") for title, _ in report["sections"])
+    return report["when"] == "call" or report["outcome"] != "passed" or has_teardown_output
+
+
+def send_if_needed(send: Callable[..., None], event: str, **fields) -> None:
+    if is_needed(event, fields.get("data")):
+        send(event, **fields)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    config = session.config
+    # Durations include those of the fixtures.
+    if config.get_verbosity() >= 0 or config.getoption("durations") is not None:
+        return
+    for plugin in config.pluginmanager.get_plugins():
+        if type(plugin).__name__ == "WorkerInteractor":  # xdist sends this class to the worker as source code
+            plugin.sendevent = partial(send_if_needed, plugin.sendevent)

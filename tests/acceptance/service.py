@@ -242,11 +242,13 @@ class Service:
 
     def find_object_store(self) -> psutil.Process:
         """Return the process of the embedded object store, which the fork server never starts."""
+        found = []
         for process in psutil.Process().children(recursive=True):
             with suppress(psutil.NoSuchProcess):
-                if process.name() == "weed" and Path(process.cwd()) == self.data:
-                    return process
-        raise AssertionError(f"the object store is not running\n{self.read_logs()}")
+                if process.name() == "weed" and Path(process.cwd()) == self.data.resolve():
+                    found.append(process)
+        assert len(found) == 1, f"{len(found)} object stores are running\n{self.read_logs()}"
+        return found[0]
 
     def _list_real_processes(self) -> Iterator[psutil.Process]:
         yield from psutil.Process(self._process.pid).children(recursive=True)

@@ -1,7 +1,7 @@
-"""Fast signatures for simulations that make thousands of them.
+"""A cache of valid signatures for all tests, and fast signatures for simulations that make thousands of them.
 
-Modules sign with Ed25519 and ML-DSA-65, and both signatures must verify. Here Ed25519 is real, so nobody can forge
-anything; a digest of public key and message replaces ML-DSA-65, and still shows who signed what.
+Modules sign with Ed25519 and ML-DSA-65, and both signatures must verify. In a fast signature Ed25519 is real, so nobody
+can forge anything; a digest of public key and message replaces ML-DSA-65, and still shows who signed what.
 """
 
 from collections.abc import Iterator

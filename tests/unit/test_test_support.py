@@ -63,13 +63,38 @@ def test_last(earlier_tests):
 """
 
 
-@pytest.mark.slow
-def test_workers_start_at_both_ends_of_the_queue_and_report_every_outcome(tmp_path):
-    (tmp_path / "test_mixed.py").write_text(MIXED_TESTS)
+CRASH_AFTER_FAILURE = """
+import os
+import pytest
+
+@pytest.fixture
+def crashing_teardown():
+    yield
+    os._exit(1)
+
+def test_failure(crashing_teardown):
+    assert 1 + 1 == 3
+"""
+
+
+def run_in_workers(source, directory):
+    (directory / "test_example.py").write_text(source)
     plugins = ("-p", "xdist.plugin", "-p", "tests.scheduling", "-p", "tests.reporting")
-    options = ("-q", "-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
+    options = ("-q", "-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder", "--max-worker-restart=0")
     environment = {"PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", *plugins, *options]
-    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-    assert "1 failed, 3 passed, 1 skipped, 2 errors" in result.stdout, result.stdout
-    assert result.returncode == pytest.ExitCode.TESTS_FAILED
+    result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == pytest.ExitCode.TESTS_FAILED, result.stdout
+    return result.stdout
+
+
+@pytest.mark.slow
+def test_workers_start_at_both_ends_of_the_queue_and_report_every_outcome(tmp_path):
+    assert "1 failed, 3 passed, 1 skipped, 2 errors" in run_in_workers(MIXED_TESTS, tmp_path)
+
+
+@pytest.mark.slow
+def test_a_failure_is_reported_even_if_its_worker_then_crashes(tmp_path):
+    output = run_in_workers(CRASH_AFTER_FAILURE, tmp_path)
+    assert "assert (1 + 1) == 3" in output
+    assert "crashed" in output

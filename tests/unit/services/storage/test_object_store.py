@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from aiohttp import TCPConnector
 
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
@@ -89,11 +90,15 @@ def test_headers_reach_the_store_as_clients_sent_them():
 
 @pytest.mark.parametrize(("scheme", "context_count"), [("http", 0), ("https", 1)])
 def test_certificate_authorities_are_loaded_once_and_only_for_https(monkeypatch, scheme, context_count):
-    contexts = []
+    contexts, used = [], []
 
     def create_context():
         contexts.append(create_client_context())
         return contexts[-1]
+
+    def create_connector(**options):
+        used.append(options["ssl"])
+        return TCPConnector(**options)
 
     async def start_and_close():
         store = ObjectStore(f"{scheme}://127.0.0.1:1", Signer("key", "secret", "us-east-1"), HostClock())
@@ -101,5 +106,7 @@ def test_certificate_authorities_are_loaded_once_and_only_for_https(monkeypatch,
         await store.close()
 
     monkeypatch.setattr("keystead.services.storage.object_store.create_client_context", create_context)
+    monkeypatch.setattr("aiohttp.TCPConnector", create_connector)
     asyncio.run(start_and_close())
     assert len(contexts) == context_count
+    assert used == 2 * (contexts or [True])
