@@ -16,16 +16,17 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from keystead.admin.backup import from_target, progress
-from keystead.admin.backup.continuous import read_s3_settings
+from keystead.admin.backup import progress
 from keystead.admin.backup.proof import prove_backup
-from keystead.bootstrap.runtime.continuous_backup import open_target
+from keystead.admin.backup.restore import from_target
+from keystead.admin.backup.settings.continuous import read_s3_settings
+from keystead.backup.target import s3
+from keystead.backup.target.locations import open_target
 from keystead.cli.app import run_cli
-from keystead.core.backup_catalog import Proof
+from keystead.core.backup.catalog import Proof
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
-from keystead.services.coordinator.continuous_backup import s3
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (

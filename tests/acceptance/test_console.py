@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from playwright.sync_api import expect
 
-from keystead.core.backup_catalog import DAY_MS
+from keystead.core.backup.catalog import DAY_MS
 from tests.acceptance.browser import (
     FOREIGN_HOSTNAME,
     PAGE_TIMEOUT_MS,

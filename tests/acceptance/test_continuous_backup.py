@@ -10,7 +10,7 @@ from pathlib import Path
 import boto3
 import pytest
 
-from keystead.admin.backup.continuous_status import summarize_continuous_backup
+from keystead.admin.backup.status.continuous_status import summarize_continuous_backup
 from keystead.host import service_names
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork

@@ -10,7 +10,7 @@ import psutil
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.admin.backup.archive import unpack_archive
+from keystead.backup.full.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.object_cleanup import Backend

@@ -133,7 +133,7 @@ def _adjust_time() -> None:
         read_real_time = time.time_ns
         time.time_ns = lambda: read_real_time() + offset * 1_000_000_000
     if interval := os.environ.get("KEYSTEAD_TEST_SHIP_INTERVAL_SECONDS"):
-        backup = import_module("keystead.services.coordinator.continuous_backup.service")
+        backup = import_module("keystead.backup.shipping.service")
         backup.SHIP_INTERVAL_SECONDS = float(interval)
 
 

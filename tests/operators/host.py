@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import asyncpg
 
-from keystead.admin.backup.continuous_status import summarize_continuous_backup
+from keystead.admin.backup.status.continuous_status import summarize_continuous_backup
 from keystead.host.data_directory import locate_repository
 from keystead.host.service_names import format_monitoring_address, read_module_list
 from keystead.transport.monitoring import read_reports_from_processes

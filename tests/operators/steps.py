@@ -8,7 +8,7 @@ from random import Random  # noqa: TID251 - seeded
 
 from botocore.exceptions import ReadTimeoutError
 
-from keystead.admin.backup.continuous_files import read_policy
+from keystead.backup.state.continuous_files import read_policy
 from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from keystead.services.coordinator.continuous_backup.service import SHIP_INTERVAL_SECONDS
+from keystead.backup.shipping.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
 from tests.forking.programs import Forking, use_forking

@@ -9,7 +9,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
-FILES = [path for folder in ("bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")]
+FILES = [
+    path for folder in ("backup", "bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")
+]
 LOGGING_FUNCTIONS = {"log", "log_throttled", "info", "warning", "error", "_report", "_report_failure", "report"}
 REASON_LOGGER_FACTORIES = {"_create_logger_for_reload_errors", "create_throttled_logger"}
 """Functions that return one which logs this event with a reason."""

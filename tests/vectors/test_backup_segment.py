@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead import errors
-from keystead.core.backup_segments import SEGMENT_CODEC, derive_stream_id, open_segment
+from keystead.core.backup.segments import SEGMENT_CODEC, derive_stream_id, open_segment
 
 FILE = Path(__file__).parents[2] / "spec" / "vectors" / "backup-segment.json"
 VECTORS = {vector["name"]: vector for vector in json.loads(FILE.read_text())}

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/continuous-backup.md``, section 2."""
 
-from keystead.core.backup_segments import (
+from keystead.core.backup.segments import (
     EMPTY_JOURNAL_CHECKPOINT,
     SEGMENT_CODEC,
     Segment,

@@ -104,7 +104,7 @@ def set_up(
     as_json: JsonOption = False,
 ) -> None:
     """Set up automatic backups: encrypted full backups that are tested, and every change within seconds."""
-    from keystead.admin.backup.setup import SetupOptions, set_up_backups
+    from keystead.admin.backup.settings.setup import SetupOptions, set_up_backups
 
     options = SetupOptions(
         target=to,
@@ -120,7 +120,7 @@ def set_up(
 @app.command("now")
 def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Take the next automatic full backup now, and wait until it is tested and stored."""
-    from keystead.admin.backup.setup import take_backup_now
+    from keystead.admin.backup.settings.setup import take_backup_now
 
     raise typer.Exit(take_backup_now(data, as_json=as_json))
 
@@ -128,7 +128,7 @@ def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption =
 @app.command("list")
 def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List this host's automatic backups, and the shredded or suspended keys that each can bring back."""
-    from keystead.admin.backup.listing import list_backups
+    from keystead.admin.backup.status.listing import list_backups
 
     raise typer.Exit(list_backups(data, as_json=as_json))
 
@@ -144,8 +144,8 @@ def drill(
     as_json: JsonOption = False,
 ) -> None:
     """Restore into a scratch directory and use the keys. Fails on any gap. By default, tests this host's target."""
-    from keystead.admin.backup.continuous import parse_replay_options
-    from keystead.admin.backup.from_target import run_drill
+    from keystead.admin.backup.restore.from_target import run_drill
+    from keystead.admin.backup.settings.continuous import parse_replay_options
 
     if source is None and s3_settings is not None:
         raise UsageError("--s3-settings applies only to the target after --from", "specify both, or neither")
@@ -158,7 +158,7 @@ def add_recipient(
     *, recovery_key: NewRecoveryKeyOption, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
 ) -> None:
     """Encrypt new backups to another recovery key too."""
-    from keystead.admin.backup.setup import change_recipients
+    from keystead.admin.backup.settings.setup import change_recipients
 
     raise typer.Exit(change_recipients(data, recovery_key, [], as_json=as_json))
 
@@ -174,7 +174,7 @@ def replace_recipients(
     as_json: JsonOption = False,
 ) -> None:
     """Encrypt new backups to another recovery key instead."""
-    from keystead.admin.backup.setup import change_recipients
+    from keystead.admin.backup.settings.setup import change_recipients
 
     raise typer.Exit(change_recipients(data, recovery_key, fingerprints or None, as_json=as_json))
 
@@ -187,7 +187,7 @@ def remove_recipient(
     as_json: JsonOption = False,
 ) -> None:
     """Stop encrypting new backups to a recovery key."""
-    from keystead.admin.backup.setup import change_recipients
+    from keystead.admin.backup.settings.setup import change_recipients
 
     raise typer.Exit(change_recipients(data, None, [fingerprint], as_json=as_json))
 
@@ -240,7 +240,7 @@ def configure_continuous_backup(
             "options are missing or conflict",
             "use --to TARGET to enable continuous backup, or --off alone to disable it",
         )
-    from keystead.admin.backup.continuous import disable_continuous_backup, enable_continuous_backup
+    from keystead.admin.backup.settings.continuous import disable_continuous_backup, enable_continuous_backup
 
     if to is None:
         raise typer.Exit(disable_continuous_backup(data, as_json=as_json))
@@ -287,8 +287,8 @@ def restore(  # noqa: PLR0913 - one for each option
                 "options are missing or conflict",
                 "use --from with --recovery-key, and with no backup file or --changes-from",
             )
-        from keystead.admin.backup.continuous import parse_replay_options
-        from keystead.admin.backup.from_target import RestoreOptions, restore_from_target
+        from keystead.admin.backup.restore.from_target import RestoreOptions, restore_from_target
+        from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(source, s3_settings, until)
         options = RestoreOptions(source=replay, recovery_key=recovery_key, backup=backup_path, against=against)
@@ -301,7 +301,7 @@ def restore(  # noqa: PLR0913 - one for each option
         )
     if changes_from is not None:
         from keystead.admin.backup.commands import restore_with_continuous_backup
-        from keystead.admin.backup.continuous import parse_replay_options
+        from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(changes_from, s3_settings, until)
         raise typer.Exit(

@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from keystead.core.backup_catalog import Proof
+from keystead.core.backup.catalog import Proof
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_preview import format_request_kind

@@ -5,7 +5,7 @@ Commands use it before the first start of a new version too, when the table may 
 
 from typing import Final, NamedTuple
 
-from keystead.core.backup_catalog import BackupEntry, Proof
+from keystead.core.backup.catalog import BackupEntry, Proof
 from keystead.persistence.database import Database, Queries, Statement, Value
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from keystead.core.backup_catalog import Proof
+from keystead.core.backup.catalog import Proof
 from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain_description import DomainStatusReader, RotationBacklog, StoredDomainVersion
 from keystead.core.domain_key_rotation.rotation import Rotation

@@ -11,10 +11,11 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, full_status
+from keystead.admin.backup import advice
 from keystead.admin.backup.commands import take_backup, verify_backup
+from keystead.admin.backup.status import full_status
 from keystead.cli.app import run_cli
-from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
+from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
 from keystead.core.domain.state import MemberRole, RootSlotKind
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import publish_data_format_level

@@ -7,7 +7,9 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from keystead.admin.backup import continuous, from_target, setup, single, writer
+from keystead.admin.backup import single, writer
+from keystead.admin.backup.restore import from_target
+from keystead.admin.backup.settings import continuous, setup
 from keystead.errors import OperatorError, SealError, SignatureError
 from keystead.primitives.digest import require_equal
 from keystead.services.security_module import backup_proof

@@ -7,20 +7,22 @@ from contextlib import chdir
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup import advice, continuous, notices, recovery_keys, reverted_setup
-from keystead.admin.backup.continuous_files import write_policy, write_state_file
-from keystead.admin.backup.continuous_status import ContinuousBackupReport, find_continuous_backup_problems
-from keystead.admin.backup.replay import ReplayOptions
+from keystead.admin.backup import advice
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.settings import continuous, notices, reverted_setup
+from keystead.admin.backup.status.continuous_status import ContinuousBackupReport, find_continuous_backup_problems
 from keystead.admin.repository.lost_changes import check_for_lost_changes
-from keystead.core.backup_catalog import BackupPolicy
-from keystead.core.backup_notices import BackupChoices, Notice, open_notice, seal_notice
+from keystead.backup.full import recovery_keys
+from keystead.backup.shipping.full_backups import FullBackups
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import write_policy, write_state_file
+from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.notices import BackupChoices, Notice, open_notice, seal_notice
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
 from keystead.persistence import lost_changes
 from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.primitives import age
-from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.full_backups import FullBackups
 from tests.unit.admin import test_continuous_backup
 
 pytestmark = pytest.mark.slow

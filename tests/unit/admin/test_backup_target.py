@@ -13,10 +13,14 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import msgspec
 import pytest
 
-from keystead.admin.backup import continuous, continuous_files, continuous_status
 from keystead.admin.backup.commands import restore_to_directory
-from keystead.admin.backup.continuous_files import read_failure_reason, read_state_file, write_state_file
-from keystead.bootstrap.runtime.continuous_backup import open_segment_store
+from keystead.admin.backup.settings import continuous
+from keystead.admin.backup.status import continuous_status
+from keystead.backup.shipping import gaps, service, shipper
+from keystead.backup.state import continuous_files, full_files, origin, state_files
+from keystead.backup.state.continuous_files import read_failure_reason, read_state_file, write_state_file
+from keystead.backup.target.locations import open_segment_store
+from keystead.backup.target.targets import DirectoryTarget
 from keystead.cli.app import run_cli
 from keystead.core.journal import RETENTION_MS
 from keystead.core.keys.record import KeyTransaction
@@ -27,8 +31,6 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup import full_files, gaps, origin, service, shipper, state_files
-from keystead.services.coordinator.continuous_backup.targets import DirectoryTarget
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_new_key_change
 

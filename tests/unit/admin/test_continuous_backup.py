@@ -9,14 +9,21 @@ from contextlib import closing
 
 import pytest
 
-from keystead.admin.backup import continuous, continuous_status
 from keystead.admin.backup.commands import preview_restore, restore_to_directory
-from keystead.admin.backup.continuous_files import write_state_file
-from keystead.admin.backup.create import create_backup
-from keystead.admin.backup.replay import ReplayOptions
-from keystead.bootstrap.runtime.continuous_backup import open_segment_store, open_stream
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.settings import continuous
+from keystead.admin.backup.status import continuous_status
+from keystead.backup.full.create import create_backup
+from keystead.backup.shipping import service, shipper
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import write_state_file
+from keystead.backup.state.host_files import HostFiles
+from keystead.backup.state.origin import identify_origin
+from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.target.locations import open_segment_store, open_stream
+from keystead.backup.target.targets import SegmentStore, format_segment_name
 from keystead.cli.app import run_cli as run_command
-from keystead.core.backup_segments import derive_stream_id
+from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -29,11 +36,6 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup import service, shipper, state_files
-from keystead.services.coordinator.continuous_backup.host_files import HostFiles
-from keystead.services.coordinator.continuous_backup.origin import identify_origin
-from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
-from keystead.services.coordinator.continuous_backup.targets import SegmentStore, format_segment_name
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.bootstrap.test_backing_up import make_data_directory_with_domain
 from tests.unit.persistence.conftest import make_ports

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup import archive, encrypted_file, recovery_keys
-from keystead.admin.backup.listing import find_recoverable_keys
-from keystead.admin.backup.scratch import create_temporary_directory
-from keystead.core.backup_segments import EMPTY_JOURNAL_CHECKPOINT
+from keystead.admin.backup.status.listing import find_recoverable_keys
+from keystead.backup.full import archive, encrypted_file, recovery_keys
+from keystead.backup.full.scratch import create_temporary_directory
+from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
 from keystead.errors import ForbiddenError, SealError, SignatureError
 from keystead.primitives import age
 from keystead.services.security_module.backup_proof import ClosedKeys

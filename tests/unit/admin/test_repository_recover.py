@@ -10,8 +10,8 @@ from contextlib import chdir, closing
 import pytest
 
 from keystead.admin.backup.commands import inspect_backup
-from keystead.admin.backup.create import copy_repository
 from keystead.admin.repository.lost_changes import check_for_lost_changes
+from keystead.backup.full.create import copy_repository
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddDomainKey

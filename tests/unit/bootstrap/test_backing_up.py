@@ -13,16 +13,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.backup import create
-from keystead.admin.backup.archive import (
-    BACKUP_FORMAT_VERSION,
-    MANIFEST_FILE,
-    Manifest,
-    ManifestEntry,
-    build_manifest_entry,
-    unpack_archive,
-    write_archive,
-)
 from keystead.admin.backup.commands import (
     find_data_lost_by_restore,
     inspect_backup,
@@ -32,8 +22,18 @@ from keystead.admin.backup.commands import (
     take_backup,
     verify_backup,
 )
-from keystead.admin.backup.create import create_backup
 from keystead.admin.repository.lost_changes import _compare_with_file
+from keystead.backup.full import create
+from keystead.backup.full.archive import (
+    BACKUP_FORMAT_VERSION,
+    MANIFEST_FILE,
+    Manifest,
+    ManifestEntry,
+    build_manifest_entry,
+    unpack_archive,
+    write_archive,
+)
+from keystead.backup.full.create import create_backup
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, DropDomainKey, RetireDomainKey
 from keystead.errors import ForbiddenError, OperatorError, UsageError

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.backup_catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, explain_why_due, select_expired
+from keystead.core.backup.catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, explain_why_due, select_expired
 
 NOW = 100 * DAY_MS
 POLICY = BackupPolicy("keys", ("a",), keep=2, keep_days=14)

@@ -81,12 +81,12 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "host/data_directory.py",
         "host/open_directories.py",
         "host/synchronous_files.py",
-        "admin/backup/archive.py",
-        "admin/backup/create.py",
-        "admin/backup/encrypted_file.py",
-        "admin/backup/recovery_keys.py",
+        "backup/full/archive.py",
+        "backup/full/create.py",
+        "backup/full/encrypted_file.py",
+        "backup/full/recovery_keys.py",
         "admin/backup/single.py",
-        "services/coordinator/continuous_backup/targets.py",  # the files of a backup target, which are read back
+        "backup/target/targets.py",  # the files of a backup target, which are read back
         "client/output_file.py",  # a user's file, not the service's own
         "admin/provision/database_users.py",
         "admin/provision/database_setup.py",

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup import create
 from keystead.admin.backup.commands import inspect_backup, restore_to_directory, take_backup
-from keystead.admin.backup.create import _copy_files, create_backup
 from keystead.admin.domain.operators import generate_key
 from keystead.admin.domain.signing import load_submitter_key
 from keystead.admin.provision.production_host import _lock_state_directory
+from keystead.backup.full import create
+from keystead.backup.full.create import _copy_files, create_backup
 from keystead.errors import ForbiddenError
 from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_regular_file, resolve_private_directory
 from keystead.host.system import HostDisk

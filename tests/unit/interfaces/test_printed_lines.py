@@ -34,7 +34,7 @@ def test_no_printed_line_has_a_line_break() -> None:
     ) == [1]
     files = [
         path
-        for part in ("admin", "bootstrap", "cli", "client", "host", "output")
+        for part in ("admin", "backup", "bootstrap", "cli", "client", "host", "output")
         for path in (SOURCE / part).rglob("*.py")
     ]
     found = {str(path): find_prints_with_line_breaks(path.read_text()) for path in files}

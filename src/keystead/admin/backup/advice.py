@@ -6,11 +6,12 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.backup.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import systemd_units
-from keystead.core.backup_catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
-from keystead.core.backup_notices import Notice
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
+from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS
+from keystead.core.backup.notices import Notice
 from keystead.core.domain.backup_secrets import (
     has_secret_outside_hosts,
     has_usable_hsm,
@@ -27,7 +28,6 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
-from keystead.services.coordinator.continuous_backup import state_files
 
 _ROOT_SECRETS_OPTION: Final = "--with-root-slots"
 _SETUP_COMMAND: Final = "keystead backup setup"

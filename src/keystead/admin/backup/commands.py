@@ -13,10 +13,11 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup import advice
-from keystead.admin.backup.archive import Manifest, unpack_archive
-from keystead.admin.backup.create import copy_repository, create_backup, find_needed_domain_keys, verify_domain
-from keystead.admin.backup.replay import ReplayOptions, ReplayReport, replay_changes
-from keystead.admin.backup.scratch import create_temporary_directory
+from keystead.admin.backup.restore.replay import ReplayOptions, ReplayReport, replay_changes
+from keystead.backup.full.archive import Manifest, unpack_archive
+from keystead.backup.full.create import copy_repository, create_backup, find_needed_domain_keys, verify_domain
+from keystead.backup.full.scratch import create_temporary_directory
+from keystead.backup.state import state_files
 from keystead.core import journal
 from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
@@ -41,7 +42,6 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.persistence.sqlite import connect_to_read, merge_wal, require_unmodified_schema
-from keystead.services.coordinator.continuous_backup import state_files
 
 _PUBLIC_FILE_MODE: Final = 0o644
 _BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"

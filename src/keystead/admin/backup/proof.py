@@ -9,11 +9,12 @@ from typing import Final
 import msgspec
 
 from keystead.admin.backup.progress import show_progress
-from keystead.admin.backup.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.admin.backup.restore.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.bootstrap import backup_proof
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor import children
-from keystead.core.backup_catalog import Proof
+from keystead.core.backup.catalog import Proof
 from keystead.core.keys.record import KeyRecord
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
@@ -21,7 +22,6 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
 from keystead.persistence import key_reader, sealed_file, shared_store, sqlite
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.services.security_module.backup_proof import ClosedKeys, ProofInput, ProofOutput
 from keystead.services.security_module.state import module_file
 

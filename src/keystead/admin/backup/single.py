@@ -6,16 +6,19 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup import advice, automatic_status, commands, create, recovery_keys, setup, writer
-from keystead.admin.backup.continuous_files import read_journal_checkpoint
-from keystead.admin.backup.scratch import create_scratch
-from keystead.core.backup_catalog import Proof
+from keystead.admin.backup import advice, commands, writer
+from keystead.admin.backup.settings import setup
+from keystead.admin.backup.status import automatic_status
+from keystead.backup.full import create, recovery_keys
+from keystead.backup.full.scratch import create_scratch
+from keystead.backup.state.continuous_files import read_journal_checkpoint
+from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
+from keystead.core.backup.catalog import Proof
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.open_directories import move_file_into_directory, open_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_time
 from keystead.primitives.process_hardening import disable_memory_dumps
-from keystead.services.coordinator.continuous_backup.full_files import CIPHERTEXT_SUFFIX
 
 _DOMAIN_PREFIX_CHARACTERS: Final = 8
 

@@ -13,13 +13,16 @@ from typing import IO, Final, NamedTuple
 
 import msgspec
 
-from keystead.admin.backup import archive, continuous_files, create, encrypted_file, recovery_keys
-from keystead.admin.backup.predecessors import read_predecessors
 from keystead.admin.backup.proof import ProofResult, prove_backup
-from keystead.admin.backup.recovery_keys import WriterKeys
-from keystead.admin.backup.scratch import Scratch, create_scratch
-from keystead.core.backup_catalog import BackupEntry
-from keystead.core.backup_segments import derive_stream_id
+from keystead.admin.backup.settings.predecessors import read_predecessors
+from keystead.backup.full import archive, create, encrypted_file, recovery_keys
+from keystead.backup.full.recovery_keys import WriterKeys
+from keystead.backup.full.scratch import Scratch, create_scratch
+from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.backup.state.full_files import WriterReport, WriterRequest
+from keystead.backup.state.host_files import hash_domain_files
+from keystead.core.backup.catalog import BackupEntry
+from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.backup_secrets import list_recovery_members
 from keystead.core.domain.state import DomainState
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
@@ -29,9 +32,6 @@ from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, convert_os_error, print_message
 from keystead.primitives.process_hardening import disable_memory_dumps
-from keystead.services.coordinator.continuous_backup import full_files, state_files
-from keystead.services.coordinator.continuous_backup.full_files import WriterReport, WriterRequest
-from keystead.services.coordinator.continuous_backup.host_files import hash_domain_files
 
 _PIECE_BYTES: Final = 1024 * 1024
 

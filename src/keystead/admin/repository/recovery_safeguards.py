@@ -5,10 +5,11 @@ from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.admin.backup.continuous_files import read_newer_notice, read_policy, read_state_file
-from keystead.admin.backup.create import copy_repository, list_held_domain_keys
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.status.next_steps import Problem
+from keystead.backup.full.create import copy_repository, list_held_domain_keys
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.config import production
@@ -18,7 +19,6 @@ from keystead.host.system import fsync_directory
 from keystead.output.formatting import format_command
 from keystead.persistence import lost_changes
 from keystead.persistence.database import Queries
-from keystead.services.coordinator.continuous_backup import state_files
 
 
 async def build_plan(data: Path, database: Queries) -> RecoveryPlan:

@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin.backup import automatic_status, continuous_status, full_status
 from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.backup.full_status import BackupReport
+from keystead.admin.backup.status import automatic_status, continuous_status, full_status
+from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.lost_changes import check_for_lost_changes

@@ -1,0 +1,1 @@
+"""Commands that restore backups and rehearse a restore."""

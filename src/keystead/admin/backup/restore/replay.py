@@ -1,0 +1,389 @@
+"""``keystead restore --changes-from``: applies a continuous backup to an unpacked full backup.
+
+A continuous backup is a series of encrypted files (*segments*); a *chain* is a run of segments that each refer to the
+previous one. The result is always the exact state at some past time. A missing, damaged or forged segment can only make
+that time earlier (``spec/continuous-backup.md``, section 4).
+"""
+
+import asyncio
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.restore.replay_files import BackupFileUpdater, ReplayStoppedError
+from keystead.admin.backup.settings.predecessors import record_predecessors
+from keystead.backup.full.archive import Manifest
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import read_state_file
+from keystead.backup.state.state_files import RestoreStartingPoint, S3Settings
+from keystead.backup.target.locations import open_segment_store, open_target
+from keystead.backup.target.notices import read_latest_notice
+from keystead.backup.target.targets import SegmentStore, StoredSegment, format_segment_name
+from keystead.core import journal
+from keystead.core.backup.notices import derive_notice_key
+from keystead.core.backup.segments import (
+    EMPTY_JOURNAL_CHECKPOINT,
+    NULL_SEGMENT_REFERENCE,
+    Segment,
+    SegmentChain,
+    SegmentReference,
+    derive_stream_id,
+)
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import (
+    ConflictError,
+    DuplicateError,
+    ForbiddenError,
+    FormatError,
+    NotFoundError,
+    OperatorError,
+    PeerUnavailable,
+    RepositoryUnavailable,
+    UnreachableError,
+    UsageError,
+)
+from keystead.host.data_directory import SQLITE_FILE
+from keystead.identifiers import DomainId
+from keystead.output.formatting import format_time
+from keystead.persistence import engine, sqlite
+from keystead.persistence.database import Database, Transaction
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_replay import replay_change
+from keystead.persistence.sealed_file import parse_header
+from keystead.primitives.digest import sha256
+
+MAX_S3_ATTEMPTS: Final = 7
+"""One failed request ends the restore. The delays between these attempts add up to at most 51 seconds."""
+_SELECT_ENCRYPTED_STORES_SQL: Final = "SELECT name, content FROM registers"
+_UPDATE_ENCRYPTED_STORE_SQL: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
+_DIVERGED_HISTORY_REASON: Final = (
+    "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
+    "they need a newer full backup"
+)
+
+
+class ReplayOptions(NamedTuple):
+    """The continuous backup target to replay, and the point in time at which to stop."""
+
+    target: str
+    s3: S3Settings | None = None
+    until: int | None = None
+    """Milliseconds since the Unix epoch; None for all changes."""
+
+
+class ReplayReport(msgspec.Struct, frozen=True):
+    """Where the restored history ends. Times are milliseconds since the Unix epoch."""
+
+    key_changes: int
+    keys_until: int
+    """Every change of keys up to this time is restored."""
+    users_until: int
+    """Every change of users, roles, key stores and the domain up to this time is restored."""
+    domain_version: int
+    stopped_by: str | None
+    """Why later changes were not applied; None if the replay reached the end or the requested time."""
+
+
+class _SegmentsToReplay(NamedTuple):
+    chain: SegmentChain
+    numbers: Sequence[int]
+    """The chain's segment numbers, up to the start of the next chain, without those that the full backup covers."""
+    is_newest: bool
+
+
+def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -> ReplayReport:
+    """Update the unpacked full backup in ``directory`` with the changes made since it was taken.
+
+    Raises OperatorError.
+    """
+    start = read_state_file(directory, state_files.REPLAY_START_POSITION_FILE, RestoreStartingPoint)
+    if start is None:
+        raise ForbiddenError(
+            "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
+        )
+    if source.until is not None and source.until < manifest.taken:
+        raise UsageError(
+            f"the backup was taken at {format_time(manifest.taken)}, which is later than --until",
+            "use an earlier backup",
+        )
+    store = open_segment_store(source.target, source.s3, start.stream_key, MAX_S3_ATTEMPTS)
+    try:
+        numbers = _list_segments_after_backup(store, start, source.target)
+        report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
+        if report.stopped_by is None and (source.until is None or report.keys_until < source.until):
+            report = msgspec.structs.replace(report, stopped_by=_describe_end(start.stream_key, source))
+        sqlite.merge_wal(directory / SQLITE_FILE)
+        record_predecessors(directory, {derive_stream_id(start.stream_key): max(numbers, default=start.segment.number)})
+    except (OSError, PeerUnavailable) as error:
+        raise UnreachableError(
+            f"cannot apply the changes in {source.target}: {error}",
+            "check that the continuous backup is readable and that the local disk has free space, then try again",
+        ) from None
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
+    return report
+
+
+def _describe_end(stream_key: bytes, source: ReplayOptions) -> str | None:
+    """Return where the host's later changes are, if it has left this stream or target."""
+    directory = open_target(source.target, source.s3, derive_stream_id(stream_key), MAX_S3_ATTEMPTS)
+    notice = read_latest_notice(directory, derive_notice_key(stream_key))
+    if notice is None or notice.end is None:
+        return None
+    text = f"the host went on with later backups in {notice.choices.target}"
+    if notice.choices.recipients:
+        text += f", for the recovery key {' or '.join(notice.choices.recipients)}"
+    return text
+
+
+def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint, target: str) -> list[int]:
+    """Return the numbers of the continuous backup segments that were uploaded after the full backup began.
+
+    Raises NotFoundError if the backup target has no segments from this host at all.
+    """
+    with suppress(FileNotFoundError):
+        numbers = store.list_numbers(start.segment.number)
+        if numbers or store.list_numbers(0):
+            return numbers
+    raise NotFoundError(
+        f"{target} has no continuous backup files in the directory {derive_stream_id(start.stream_key)}",
+        "set --changes-from to the directory or URL of the original host's continuous backup",
+    )
+
+
+async def _replay_backup_segments(
+    directory: Path,
+    manifest: Manifest,
+    store: SegmentStore,
+    numbers: list[int],
+    start: SegmentReference,
+    until: int | None,
+) -> ReplayReport:
+    repository = str(directory / SQLITE_FILE)
+    await engine.upgrade(repository)
+    async with engine.open_database_context(repository) as database:
+        files = BackupFileUpdater(directory, DomainId(bytes.fromhex(manifest.domain)))
+        replay = _SegmentReplayer(database, files, range(_read_segment_time(store, start), manifest.taken + 1))
+        await replay.read_last_journal_position(manifest.taken)
+        chains = list(_list_segment_chains(store, numbers))
+        # Try chains that started after the requested time last. Such a chain may continue from a rollback, and then
+        # lacks the state that existed at that time.
+        chains.sort(key=lambda candidate: until is not None and candidate.chain.time > until)
+        stopped_by = _describe_gap(numbers[0]) if numbers else None
+        for chain, chain_numbers, is_newest in chains:
+            try:
+                previous = start if chain.first_number <= start.number else NULL_SEGMENT_REFERENCE
+                counted = show_progress(
+                    chain_numbers, partial("applied {1} of {0} segments".format, len(chain_numbers))
+                )
+                is_reached = await replay.apply_chain(_read_segment_chain(store, counted, previous), until)
+                stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
+            except ReplayStoppedError as error:
+                stopped_by = str(error)
+            if replay.is_connected:
+                break
+        return await replay.finish(stopped_by)
+
+
+def _read_segment_time(store: SegmentStore, reference: SegmentReference) -> int:
+    """Return the time of a segment that a restore can do without; 0 if it is unavailable."""
+    try:
+        stored = store.read(reference.number)
+    except (OSError, PeerUnavailable):
+        return 0
+    return 0 if stored is None else stored.segment.time
+
+
+def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_SegmentsToReplay]:
+    """Group these segment numbers into chains (unbroken series of backup segments), and yield the newest first.
+
+    A chain is found only if at least one of its segments is authentic.
+    """
+    is_newest = True
+    while (newest := store.read_newest(numbers)) is not None:
+        first = bisect_left(numbers, newest.segment.chain.first_number)
+        yield _SegmentsToReplay(newest.segment.chain, numbers[first:], is_newest)
+        numbers, is_newest = numbers[:first], False
+
+
+def _read_segment_chain(store: SegmentStore, numbers: Iterable[int], previous: SegmentReference) -> Iterator[Segment]:
+    """Yield consecutive segments of a continuous backup; raises ReplayStoppedError if one is missing."""
+    stored: StoredSegment | None = None
+    for number in numbers:
+        stored = store.read(number)
+        if stored is None:  # harmless if the next one continues the chain: the coordinator has skipped this number
+            continue
+        if stored.segment.previous != previous:
+            raise ReplayStoppedError(_describe_gap(max(previous.number + 1, stored.segment.chain.first_number)))
+        yield stored.segment
+        previous = stored.link
+    if stored is None:
+        raise ReplayStoppedError(_describe_gap(previous.number + 1))
+
+
+def _describe_gap(number: int) -> str:
+    return f"{format_segment_name(number)} is missing, damaged or forged"
+
+
+class _SegmentReplayer:
+    """Applies segments to the database and files of an unpacked backup, and tracks its progress."""
+
+    def __init__(self, database: Database, files: BackupFileUpdater, times_before_backup: range) -> None:
+        """``times_before_backup`` runs from the last segment that the full backup knows of to that backup."""
+        self._times_before_backup = times_before_backup
+        self._is_past_backup = False
+        self._database = database
+        self._journal = SqlJournal(database)
+        self._files = files
+        self._checkpoint = EMPTY_JOURNAL_CHECKPOINT
+        self._already_applied: set[bytes] = set()
+        """Digests of the changes that are in the backup and also appear in later journal entries."""
+        self._pending_entries: deque[JournalEntry] = deque()
+        self._last_applied: JournalEntry | None = None
+        self._key_changes = self._keys_until = self._users_until = 0
+        self.is_connected = False
+        """Whether a chain has reached the full backup's last journal entry. Until then, its segments are skipped."""
+
+    async def read_last_journal_position(self, taken: int) -> None:
+        """Read the position of the full backup's last journal entry, where the replay starts."""
+        self._keys_until = self._users_until = taken
+        self._checkpoint = await self._journal.read_newest() or EMPTY_JOURNAL_CHECKPOINT
+        pending = self._journal.read_changes_after(self._checkpoint.position)
+        self._already_applied = {sha256(content) async for content in pending}
+        # The identity store and key store registry in the segments come from the shared database, which can be ahead of
+        # this host's files. So start from the database's versions.
+        stores = {row[0]: row[1] for row in await self._database.fetch(_SELECT_ENCRYPTED_STORES_SQL)}
+        with suppress(ReplayStoppedError):
+            self._files.apply({}, stores, is_later=False)
+
+    async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
+        """Apply the changes in these consecutive segments that are newer than the full backup.
+
+        Returns whether the replay reached the time ``until``. Raises ReplayStoppedError.
+        """
+        for segment in segments:
+            entries = self._select_new_entries(segment)
+            if not self.is_connected:
+                continue
+            for entry in entries:
+                if until is not None and entry.time > until:
+                    return await self._stop_at_time(until, segment)
+                self._pending_entries.append(entry)
+            if until is not None and segment.time > until:
+                if segment.is_complete:
+                    return await self._stop_at_time(until, segment)
+                await self._apply_pending_entries()  # the next segment may still have entries from before that time
+                continue
+            await self._apply_segment(segment)
+        if self._pending_entries:
+            raise ReplayStoppedError("a change to a key needs a domain version that the continuous backup lacks")
+        return False
+
+    async def finish(self, stopped_by: str | None) -> ReplayReport:
+        """Update the database's journal, identity store and key store registry to match the applied changes."""
+        if self._last_applied is not None:
+            await self._journal.append([self._last_applied])
+            await self._journal.discard_pending()
+        for name, sealed in self._files.replaced_stores.items():
+            values = (parse_header(sealed).generation, sealed, name)
+            await self._database.write(partial(_execute_statement, _UPDATE_ENCRYPTED_STORE_SQL, values))
+        version = self._files.state.version
+        return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
+
+    def _select_new_entries(self, segment: Segment) -> Sequence[JournalEntry]:
+        if self.is_connected:
+            return segment.entries
+        checkpoints = [segment.after, *(entry.checkpoint for entry in segment.entries)]
+        for index, checkpoint in enumerate(checkpoints):
+            if _is_same_entry(checkpoint, self._checkpoint):
+                self.is_connected = True
+                return segment.entries[index:]
+        return ()
+
+    async def _apply_segment(self, segment: Segment) -> None:
+        # An upload that was never confirmed is unknown to the full backup, but has older files than that backup.
+        if self._pending_entries or segment.time not in self._times_before_backup:
+            self._is_past_backup = True
+        try:
+            self._files.apply(segment.documents, segment.registers, is_later=self._is_past_backup)
+        except ReplayStoppedError:
+            # Still apply the segment's key changes. After an outage of the target, they can be hours older than the
+            # file that stopped the replay.
+            await self._apply_pending_entries()
+            raise
+        if segment.is_complete:
+            self._users_until = max(self._users_until, segment.time)
+        await self._apply_pending_entries()
+        if segment.is_complete and not self._pending_entries:
+            self._keys_until = max(self._keys_until, segment.time)
+
+    async def _stop_at_time(self, until: int, first_later: Segment) -> bool:
+        await self._apply_pending_entries()
+        if not self._pending_entries:
+            self._keys_until = until
+        if first_later.is_complete and not first_later.documents and not first_later.registers:
+            self._users_until = until
+        return True
+
+    async def _apply_pending_entries(self) -> None:
+        """Apply the queued journal entries in order.
+
+        Stops at an entry that is encrypted under a domain key which the replay has not encountered yet.
+        """
+        if not self._pending_entries:
+            return
+        known_keys, checkpoint = self._files.list_domain_keys(), self._checkpoint
+        entries: list[JournalEntry] = []
+        is_intact = True
+        while self._pending_entries and _list_domain_keys(self._pending_entries[0]) <= known_keys:
+            entry = self._pending_entries.popleft()
+            is_intact = entry.previous == checkpoint.hash and entry.hash == journal.hash_entry(entry)
+            if not is_intact:
+                break
+            entries.append(entry)
+            checkpoint = entry.checkpoint
+        if entries:
+            await self._apply_entries(entries)
+        if not is_intact:
+            raise ReplayStoppedError(f"the journal was damaged after position {checkpoint.position}")
+
+    async def _apply_entries(self, entries: Sequence[JournalEntry]) -> None:
+        changes = [content for entry in entries for content in entry.changes]
+        changes = [content for content in changes if sha256(content) not in self._already_applied]
+        try:
+            await self._database.write(partial(_replay_journal_changes, changes))
+        except (ConflictError, DuplicateError, FormatError):
+            raise ReplayStoppedError(
+                f"a change after position {self._checkpoint.position} of the journal conflicts with the stored keys; "
+                "somebody may have edited the database"
+            ) from None
+        self._last_applied = entries[-1]
+        self._checkpoint = entries[-1].checkpoint
+        self._key_changes += len(changes)
+        self._keys_until = max(self._keys_until, entries[-1].time)
+
+
+def _is_same_entry(first: Checkpoint, second: Checkpoint) -> bool:
+    # The first segment of a chain knows position and hash of the entry before it, but not its epoch.
+    return (first.position, first.hash) == (second.position, second.hash)
+
+
+def _list_domain_keys(entry: JournalEntry) -> set[bytes]:
+    """Return the domain keys that encrypt the records in a journal entry."""
+    return {key.head_domain_key for content in entry.changes for key in journal.list_key_changes(content)}
+
+
+async def _replay_journal_changes(changes: Sequence[bytes], transaction: Transaction) -> None:
+    for content in changes:
+        await replay_change(content, transaction)
+
+
+async def _execute_statement(statement: str, values: tuple[int, bytes, str], transaction: Transaction) -> None:
+    await transaction.execute(statement, values)

@@ -1,0 +1,302 @@
+"""``keystead backup continuous``: enables or disables continuous backup, and parses the options for its target."""
+
+import os
+import time
+from collections.abc import Collection
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.settings import continuous_units, notices, predecessors
+from keystead.backup.full import recovery_keys
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import (
+    read_failure_reason,
+    read_foreign_origin,
+    read_own_notices,
+    read_policy,
+    read_state_file,
+    write_policy,
+    write_state_file,
+)
+from keystead.backup.state.origin import identify_origin
+from keystead.backup.state.state_files import BackupProgress, BackupSettings, S3Settings
+from keystead.backup.target.locations import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store, open_target
+from keystead.core import journal
+from keystead.core.backup.notices import BackupChoices
+from keystead.core.backup.segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
+from keystead.host import open_directories, service_names
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command
+from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.engine import is_postgresql_url
+from keystead.primitives.randomness import SystemRandomness
+
+FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+
+
+class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The TOML file given with ``--s3-settings``. See ``S3Settings`` for the fields."""
+
+    access_key_id: str
+    secret_access_key: str
+    region: str = "us-east-1"
+    endpoint: str | None = None
+    ca_bundle: str | None = None
+
+
+class ContinuousBackupSetup(msgspec.Struct, frozen=True):
+    """The output of ``keystead backup continuous --json``."""
+
+    target: str | None
+    """None if continuous backup is off."""
+    stream: str | None
+    """This host's directory in the target."""
+
+
+class TargetSwitch(msgspec.Struct, frozen=True):
+    """The result of giving the coordinator a target."""
+
+    setup: ContinuousBackupSetup
+    is_new_stream: bool
+    is_shipping: bool
+
+
+def parse_replay_options(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
+    """Parse the continuous backup options of ``keystead restore``; raises OperatorError."""
+    try:
+        moment = None if until is None else datetime.fromisoformat(until)
+    except ValueError:
+        raise UsageError(f"{until!r} is not a time", "write it like 2027-01-31T12:00Z") from None
+    if moment is not None and moment.tzinfo is None:
+        raise UsageError(f"{until} has no time zone", "add Z for UTC, or an offset such as +01:00")
+    until_ms = None if moment is None else round(moment.timestamp() * 1000)
+    return ReplayOptions(target, read_s3_settings(s3_settings), until_ms)
+
+
+def read_s3_settings(path: Path | None) -> S3Settings | None:
+    """Return the settings in a TOML file, or None if no path is given; raises OperatorError."""
+    if path is None:
+        return None
+    if not path.is_file():
+        raise NotFoundError(
+            f"there is no file {path}", f"check the path after --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"
+        )
+    try:
+        file = load(path, S3SettingsFile)
+    except OperatorError as error:
+        raise UsageError(error.problem, f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}") from None
+    if file.endpoint is not None and not _is_valid_endpoint_url(file.endpoint):
+        raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
+    if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
+        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}")
+    ca_bundle = None if file.ca_bundle is None else str(path.absolute().parent / file.ca_bundle)
+    return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
+
+
+def _is_valid_endpoint_url(text: str) -> bool:
+    try:
+        url = urlsplit(text)
+    except ValueError:
+        return False
+    return url.scheme in {"http", "https"} and bool(url.hostname) and "@" not in url.netloc
+
+
+def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
+    """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
+    s3 = read_s3_settings(s3_settings)
+    _require_installation(data)
+    notices.require_current_settings(data)
+    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    switch = start_shipping(data, notices.build_choices(target, keys, read_policy(data)), s3)
+    _print_backup_destination(switch.setup, as_json=as_json)
+    if not switch.is_shipping:
+        return report_idle_coordinator(data)
+    if switch.is_new_stream:
+        print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
+    return ExitStatus.DONE
+
+
+def report_idle_coordinator(data: Path) -> int:
+    """Say that the coordinator has not used a new target, and return the exit status."""
+    print_message(
+        f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
+        read_failure_reason(data)
+        or "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
+    )
+    return ExitStatus.WAITING
+
+
+def start_shipping(
+    data: Path, choices: BackupChoices, s3: S3Settings | None, *, replaces_key: bool = False
+) -> TargetSwitch:
+    """Give the coordinator a target, and wait for its first upload.
+
+    If the coordinator cannot use the new target, it goes back to the previous one. Raises OperatorError.
+    """
+    _require_installation(data)
+    has_units = continuous_units.check_whether_systemd_runs_services(data)
+    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL_FOR_JOURNAL:
+        raise ForbiddenError(
+            "continuous backup is unavailable until the upgrade is finished",
+            format_command("upgrade", "finish", data=data),
+        )
+    target = choices.target
+    is_directory = "://" not in target
+    has_copies = has_units and not is_postgresql_url(locate_repository(data))
+    # Keep the key that encrypts the continuous backup. Earlier full backups contain that key, so changes in the new
+    # target can be applied to them too.
+    former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    # A copy of the data directory gets a new key, and so a directory of its own even in the target of the original.
+    is_copy = read_foreign_origin(data) is not None
+    continued = None if is_copy or replaces_key else former
+    settings = BackupSettings(
+        stream_key=_generate_backup_encryption_key() if continued is None else continued.stream_key,
+        target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
+        s3=s3,
+        written=HostClock().now(),
+        register_copies=str(continuous_units.ENCRYPTED_STORE_COPY_DIRECTORY) if has_copies else None,
+        origin=identify_origin(data),
+    )
+    stream_id = derive_stream_id(settings.stream_key)
+    store = open_segment_store(settings.target, settings.s3, settings.stream_key)
+    predecessors.record_original(data)
+    if is_copy:
+        _remove_state_files(data, state_files.NOTICE_FILES)
+    try:
+        if former is None or former.target != settings.target or is_copy:
+            predecessors.require_stopped_predecessors(data, settings)
+        if is_directory:
+            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
+            for name in {stream_id, *earlier}:
+                _create_host_backup_directory(Path(settings.target), name, data)
+        store.list_numbers(0)
+    except (OSError, PeerUnavailable) as error:
+        raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
+    is_shipping = _switch_target(data, settings, former, has_units=has_units)
+    notices.record_choices(data, None if is_copy else former, settings, replace(choices, target=settings.target))
+    predecessors.record_own_streams(data, settings)
+    if former is not None and former.target != settings.target:
+        print_message(f"the previous target {former.target} gets no more backups")
+    return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
+
+
+def require_usable_target(data: Path, target: str, s3_settings: Path | None, *, has_units: bool) -> None:
+    """Raise OperatorError for a target that is wrong in itself. Nothing is contacted or changed."""
+    if "://" not in target:
+        _resolve_directory(Path(target), data, has_units=has_units)
+    open_target(target, read_s3_settings(s3_settings), "")
+
+
+def _switch_target(data: Path, settings: BackupSettings, former: BackupSettings | None, *, has_units: bool) -> bool:
+    """Apply new settings, and return whether the coordinator has written to the target.
+
+    Only the coordinator can test a target, because it has another user and a sandbox. If it reports a failure, this
+    puts back the ``former`` settings, also after Ctrl-C, and raises UnreachableError.
+    """
+    _apply_settings(data, settings, has_units=has_units)
+    is_shipping = False
+    try:
+        is_shipping = _wait_for_first_segment(data, settings)
+    finally:
+        if former is not None and not is_shipping and (reason := read_failure_reason(data)):
+            _apply_settings(data, former, has_units=has_units)
+            raise UnreachableError(
+                f"the coordinator cannot use {settings.target}: {reason}",
+                f"the previous settings, with the target {former.target}, are in use again",
+            )
+    return is_shipping
+
+
+def _apply_settings(data: Path, settings: BackupSettings, *, has_units: bool) -> None:
+    if has_units:
+        directory = Path(settings.target) if settings.s3 is None else None
+        continuous_units.install_units(directory, has_copies=settings.register_copies is not None)
+    write_state_file(data, state_files.SETTINGS_FILE, settings)
+
+
+def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
+    """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
+    _require_installation(data)
+    has_units = continuous_units.check_whether_systemd_runs_services(data)
+    if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
+        print_message("continuous backup was already off")
+    predecessors.record_original(data)
+    # When backups are set up again, the original must still know which directories it has left.
+    kept = state_files.NOTICE_FILES if read_foreign_origin(data) is None else frozenset()
+    _remove_state_files(data, {*state_files.HOST_ONLY_FILES, state_files.REPLAY_START_POSITION_FILE} - kept)
+    if read_policy(data) is not None:
+        write_policy(data, None)
+        print_message("automatic full backups are off too")
+    if has_units:
+        continuous_units.uninstall_units()
+    _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
+    return ExitStatus.DONE
+
+
+def _remove_state_files(data: Path, names: Collection[str]) -> None:
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
+        open_directories.remove_files(directory_fd, names)
+
+
+def _require_installation(data: Path) -> None:
+    if not (data / service_names.COORDINATOR_SERVICE).is_dir() or DataDirectory(data).read_installation() is None:
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+
+
+def _generate_backup_encryption_key() -> bytes:
+    key = bytearray(BACKUP_ENCRYPTION_KEY_BYTES)
+    SystemRandomness().fill(key)
+    return bytes(key)
+
+
+def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
+    if not target.is_dir():
+        raise NotFoundError(f"there is no directory {target}", "create or mount it first")
+    resolved = target.resolve()
+    if resolved.is_relative_to(data.resolve()):
+        raise UsageError(f"{target} is inside the data directory", "choose a directory on another disk or host")
+    if has_units:
+        continuous_units.require_directory_inside_sandbox(resolved)
+    return str(resolved)
+
+
+def _create_host_backup_directory(target: Path, stream_id: str, data: Path) -> None:
+    """Create the directory for this host's continuous backup files, owned by the coordinator's Unix user."""
+    owner = (data / service_names.COORDINATOR_SERVICE).stat().st_uid
+    with (
+        open_directories.open_or_create_directory(target) as parent,
+        open_directories.open_or_create_directory(stream_id, parent) as directory_fd,
+    ):
+        if os.fstat(directory_fd).st_uid != owner and os.geteuid() != owner:
+            os.fchown(directory_fd, owner, -1)
+
+
+def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
+    deadline = time.monotonic() + FIRST_SEGMENT_TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
+        if progress is not None and progress.settings_written == settings.written:
+            return True
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    return False
+
+
+def _print_backup_destination(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
+    if as_json:
+        print_json(setup)
+    elif setup.target is None:
+        print_lines("continuous backup is off")
+    else:
+        print_lines(f"continuous backup to {setup.target.rstrip('/')}/{setup.stream}")

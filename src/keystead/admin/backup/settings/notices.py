@@ -1,0 +1,156 @@
+"""Records each change of a host's backup settings in its target, so that a revert cannot undo it silently.
+
+See ``spec/continuous-backup.md``, section 6.
+"""
+
+import asyncio
+from contextlib import nullcontext, suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.admin.backup import advice
+from keystead.backup.full import recovery_keys
+from keystead.backup.shipping.shipper import run_in_thread
+from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state.state_files import BackupSettings, S3Settings
+from keystead.backup.target.locations import open_target
+from keystead.backup.target.notices import read_latest_notice, store_notice
+from keystead.backup.target.targets import BackupTarget
+from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupPolicy
+from keystead.core.backup.notices import BackupChoices, Notice, OwnNotices, Place, SealedNotice, seal_notice
+from keystead.core.journal import Checkpoint
+from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, RepositoryError, UnreachableError
+from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
+from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.host.service_user import act_as_owner
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import print_message
+from keystead.output.formatting import format_command
+from keystead.persistence import lost_changes
+from keystead.persistence.domain_directory import read_data_format_level
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.journal import SqlJournal
+from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.sealing import NONCE_BYTES
+
+READ_TIMEOUT_SECONDS: Final = 10.0
+
+
+def build_choices(target: str, keys: recovery_keys.WriterKeys, policy: BackupPolicy | None) -> BackupChoices:
+    """Return the choices that a notice records. Without a policy, the host takes no full backups by itself."""
+    if policy is None:
+        return BackupChoices(target)
+    return BackupChoices(target, keys.fingerprints, keys.root_secrets, policy.keep, policy.keep_days)
+
+
+def find_newer_notice(data: Path, *candidates: BackupSettings | None) -> Notice | None:
+    """Return the notice that shows this host to be behind, if there is one; raises OSError.
+
+    This also reads the targets, because the coordinator may not have reached them since the revert.
+    """
+    own = continuous_files.read_own_notices(data)
+    found = [continuous_files.read_newer_notice(data), *map(_read_notice, filter(None, candidates))]
+    latest = max(filter(None, found), key=lambda notice: notice.revision, default=None)
+    return latest if latest is not None and own.is_behind(latest) else None
+
+
+def _read_notice(settings: BackupSettings) -> Notice | None:
+    with suppress(OSError, OperatorError, PeerUnavailable):  # operators must be able to leave a broken target
+        return _read_in_time(open_target(settings.target, settings.s3, settings.place.stream_id), settings.place)
+    return None
+
+
+def _read_in_time(directory: BackupTarget, place: Place) -> Notice | None:
+    """Return the latest notice; raises OSError or PeerUnavailable, also if the file system hangs."""
+    try:
+        reading = run_in_thread(read_latest_notice, directory, place.notice_key)
+        return asyncio.run(asyncio.wait_for(reading, READ_TIMEOUT_SECONDS))
+    except TimeoutError:
+        raise PeerUnavailable(f"no answer within {READ_TIMEOUT_SECONDS:.0f} seconds") from None
+
+
+def require_current_settings(data: Path) -> None:
+    """Raise ForbiddenError if a revert has undone a change of this host's backup settings."""
+    if continuous_files.read_foreign_origin(data) is not None:
+        return
+    settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    if notice := find_newer_notice(data, settings):
+        raise ForbiddenError(advice.describe_newer_notice(notice), f"follow {format_command('status', data=data)}")
+
+
+def require_accepted_loss(data: Path, end: Checkpoint) -> None:
+    """Raise ForbiddenError while the database lacks the changes after the end of its stream."""
+
+    async def is_lost() -> bool:
+        async with open_database_context(locate_repository(data)) as database:
+            return await lost_changes.report_unknown_changes(database, end, "the backup target", HostClock().now())
+
+    try:
+        if not asyncio.run(is_lost()):
+            return
+    except RepositoryError as error:
+        raise UnreachableError(f"cannot use the database: {error}", "check keystead status, and try again") from None
+    raise ForbiddenError(
+        "this host has gone back in time, and new backups of it would hide the later changes from a restore",
+        f"follow {format_command('status', data=data)}",
+    )
+
+
+def record_choices(data: Path, former: BackupSettings | None, settings: BackupSettings, choices: BackupChoices) -> None:
+    """Store notices of new choices, in the directory that the host now uses and in those that it has left.
+
+    Raises OSError.
+    """
+    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
+        return
+    in_use = [settings] if former is None else [former, settings]
+    own = continuous_files.read_own_notices(data)
+    found = filter(None, [continuous_files.read_newer_notice(data), *map(_read_notice, in_use)])
+    revision = max([own.revision, *(notice.revision for notice in found)])
+    if (revision, choices, own.places[-1:]) != (own.revision, own.choices, [settings.place]):
+        left = dict.fromkeys(place for place in [*own.places, in_use[0].place] if place != settings.place)
+        notice = Notice(revision + 1, choices)
+        final = replace(notice, end=_mark_end(data) if left else None)
+        sealed = (*(_seal(place, final) for place in left), _seal(settings.place, notice))
+        own = OwnNotices(notice.revision, choices, sealed)
+        # This comes first, because the coordinator would take an unknown notice in the target for a revert.
+        continuous_files.write_state_file(data, state_files.OWN_NOTICES_FILE, own)
+    credentials = {used.target: used.s3 for used in in_use}
+    for sealed_notice in own.sealed:
+        target = sealed_notice.place.target
+        try:
+            _publish(data, sealed_notice, credentials.get(target))
+        except (OSError, OperatorError, PeerUnavailable) as error:
+            if target in credentials:  # earlier targets are expected to disappear
+                print_message(
+                    f"cannot record this change in {target}: {error}",
+                    "a host that is reverted to an earlier snapshot may use the old settings: delete those snapshots",
+                )
+
+
+def _mark_end(data: Path) -> Checkpoint:
+    async def append() -> Checkpoint:
+        async with open_database_context(locate_repository(data)) as database:
+            return await SqlJournal(database).append_empty_entry(HostClock().now())
+
+    try:
+        return asyncio.run(append())
+    except RepositoryError as error:
+        raise UnreachableError(
+            f"the new settings are in use, but the database cannot record that: {error}",
+            "check keystead status, and run this command again",
+        ) from None
+
+
+def _seal(place: Place, notice: Notice) -> SealedNotice:
+    nonce = SystemRandomness().generate_bytes(NONCE_BYTES)
+    return SealedNotice(place, notice.revision, seal_notice(place.notice_key, notice, nonce))
+
+
+def _publish(data: Path, notice: SealedNotice, s3: S3Settings | None) -> None:
+    directory = open_target(notice.place.target, s3, notice.place.stream_id)
+    _read_in_time(directory, notice.place)
+    with act_as_owner(data / COORDINATOR_SERVICE) if s3 is None else nullcontext():
+        store_notice(directory, notice)

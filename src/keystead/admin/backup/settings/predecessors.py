@@ -1,0 +1,91 @@
+"""Keeps a test copy from replacing its original in a backup target (``spec/encrypted-backups.md``, section 5).
+
+A restored or copied host cannot know whether the original is gone. It therefore records where the original's stream
+ended when the copy was made. Any later segment there shows that the original went on.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.backup.state import full_files, state_files
+from keystead.backup.state.continuous_files import (
+    read_foreign_origin,
+    read_own_notices,
+    read_state_file,
+    write_state_file,
+)
+from keystead.backup.target.locations import open_target
+from keystead.backup.target.targets import format_segment_name, parse_segment_number
+from keystead.core.backup.segments import derive_stream_id
+from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.host.terminal import print_message
+
+PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
+
+
+def read_predecessors(data: Path) -> dict[str, int]:
+    """Return the number of the last known segment of each stream that this host descends from; raises OSError."""
+    return read_state_file(data, PREDECESSORS_FILE, dict[str, int]) or {}
+
+
+def record_predecessors(data: Path, last_numbers: Mapping[str, int]) -> None:
+    """Record that these streams had reached these segments when this host was made; raises OSError."""
+    known = read_predecessors(data)
+    later = {stream_id: number for stream_id, number in last_numbers.items() if number > known.get(stream_id, -1)}
+    if later:
+        write_state_file(data, PREDECESSORS_FILE, known | later)
+
+
+def record_original(data: Path) -> None:
+    """Record the stream of the host that this one was restored or copied from, before its files are replaced."""
+    start = read_state_file(data, state_files.REPLAY_START_POSITION_FILE, state_files.RestoreStartingPoint)
+    if start is not None:
+        record_predecessors(data, {derive_stream_id(start.stream_key): start.segment.number})
+    progress = read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
+    if progress is not None and read_foreign_origin(data) is not None:
+        record_predecessors(data, {progress.stream_id: progress.segment.number})
+
+
+def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None:
+    """Record where this host's earlier streams in the target end, so that a restore notices if one goes on."""
+    recorded = {*read_predecessors(data), derive_stream_id(settings.stream_key)}
+    for place in read_own_notices(data).places:
+        if place.target == settings.target and place.stream_id not in recorded:
+            with suppress(OSError, PeerUnavailable):
+                names = open_target(settings.target, settings.s3, place.stream_id).list_names("")
+                if numbers := list(filter(None, map(parse_segment_number, names))):
+                    # An upload that the coordinator has given up may still arrive.
+                    record_predecessors(data, {place.stream_id: max(numbers) + 1})
+
+
+def require_stopped_predecessors(data: Path, settings: state_files.BackupSettings) -> None:
+    """Raise ForbiddenError if a restore from the target could prefer this host to a predecessor that went on.
+
+    Raises OSError or PeerUnavailable if the target cannot be read.
+    """
+    is_replacing = False
+    own_streams = {place.stream_id for place in read_own_notices(data).places}
+    for stream_id, last_number in read_predecessors(data).items():
+        names = []
+        with suppress(FileNotFoundError):
+            names = list(
+                open_target(settings.target, settings.s3, stream_id).list_names(format_segment_name(last_number))
+            )
+        # A restore chooses only among streams with encrypted backups.
+        if not any(map(full_files.NAME_PATTERN.fullmatch, names)):
+            continue
+        if any(map(parse_segment_number, names)):
+            raise ForbiddenError(
+                f"this host is a restored or copied one, and the original has written to {settings.target}/{stream_id} "
+                "since. A restore from that target could choose this host, and lose the original's changes",
+                "for a test copy, choose another directory or prefix with --to. To replace the original, "
+                "shut it down and restore again",
+            )
+        is_replacing = is_replacing or stream_id not in own_streams
+    if is_replacing:
+        print_message(
+            f"this host takes the place of the original in {settings.target}",
+            "if the original still runs, set this host up with another target",
+        )

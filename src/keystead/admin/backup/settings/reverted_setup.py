@@ -1,0 +1,81 @@
+"""Handles ``keystead backup setup`` on a host whose backup settings were reverted to earlier ones."""
+
+import dataclasses
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.restore.survey import survey_target
+from keystead.admin.backup.settings import notices, predecessors
+from keystead.backup.full.recovery_keys import WriterKeys, compute_fingerprint
+from keystead.backup.state import continuous_files
+from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
+from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.notices import BackupChoices, Notice
+from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.host.terminal import print_message
+from keystead.output.formatting import format_command
+from keystead.primitives import age
+
+
+def check_for_revert(data: Path, target: ReplayOptions) -> Notice | None:
+    """Return the notice that shows this host to be behind; raises ForbiddenError if it must be restored instead."""
+    former = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
+    candidates = [former]
+    if former is not None and former.target != target.target:
+        candidates.append(dataclasses.replace(former, target=target.target, s3=target.s3))
+    newer = notices.find_newer_notice(data, *candidates)
+    if newer is not None and newer.end is not None and continuous_files.read_foreign_origin(data) is None:
+        notices.require_accepted_loss(data, newer.end)
+    return newer
+
+
+def drop_outdated_choices(
+    newer: Notice, keys: WriterKeys, policy: BackupPolicy, identity: age.Identity
+) -> tuple[WriterKeys, BackupPolicy]:
+    """Return the settings without anything that operators may have revoked; raises ForbiddenError for such a key.
+
+    Anyone with a backup and its recovery key can forge a notice, so only settings that expose less or keep more are
+    taken from it.
+    """
+    later = newer.choices
+    fingerprint = compute_fingerprint(identity.recipient)
+    if later.recipients and fingerprint in set(keys.fingerprints) - set(later.recipients):
+        raise ForbiddenError(
+            f"the recovery key {fingerprint} was removed before this host went back in time",
+            f"give --recovery-key the file of {' or '.join(later.recipients)}, or a new file",
+        )
+    if newer.end is not None:  # further removals are recorded in a stream that this host cannot read
+        keys = replace(keys, recipients=())
+        policy = replace(policy, drilled=())
+    if later.root_secrets is False:
+        keys = replace(keys, root_secrets=False)
+    return keys, replace(policy, keep=max(policy.keep, later.keep), keep_days=max(policy.keep_days, later.keep_days))
+
+
+def record_abandoned_streams(data: Path, target: ReplayOptions, identity: age.Identity) -> None:
+    """Record the streams that the host wrote before the revert, so that a restore from one of them finds a gap."""
+    former = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
+    if former is not None and continuous_files.read_foreign_origin(data) is None:
+        with suppress(OSError, PeerUnavailable):  # the next step reports an unusable target
+            survey = survey_target(target, identity)
+            followers = survey.find_followers(former.place.stream_id)
+            predecessors.record_predecessors(data, {name: survey.last_numbers[name] for name in followers})
+
+
+def describe_differences(data: Path, later: BackupChoices, chosen: BackupChoices) -> None:
+    """Say which of the settings from before the revert are not back."""
+    if not later.recipients:
+        return
+    for fingerprint in sorted(set(later.recipients) - set(chosen.recipients)):
+        command = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        print_message(f"the recovery key {fingerprint} opens no new backup; unless it was removed, run {command}")
+    options = {
+        "--with-root-slots": bool(later.root_secrets and not chosen.root_secrets),
+        f"--keep {later.keep}": later.keep < chosen.keep,
+        f"--keep-days {later.keep_days}": later.keep_days < chosen.keep_days,
+    }
+    if missing := " ".join(option for option, is_missing in options.items() if is_missing):
+        print_message(f"the target says that backups were set up with {missing}; if so, repeat this command with that")

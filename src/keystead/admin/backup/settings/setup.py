@@ -1,0 +1,302 @@
+"""``keystead backup setup``, ``now`` and ``recipient``: the commands that direct the automatic backups."""
+
+import asyncio
+import socket
+import time
+from contextlib import chdir
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.audit.principal_commands import open_audit_trail_for_command
+from keystead.admin.backup import advice
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.settings import continuous, continuous_units, notices, reverted_setup
+from keystead.admin.backup.settings.predecessors import read_predecessors
+from keystead.admin.backup.status import automatic_status
+from keystead.backup.full import create
+from keystead.backup.full import recovery_keys as keys_file
+from keystead.backup.full.recovery_keys import WriterKeys
+from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state.state_files import BackupSettings
+from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
+from keystead.core.domain.backup_secrets import list_recovery_members
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError
+from keystead.host import service_names
+from keystead.host.data_directory import (
+    OBJECT_STORE_DIRECTORY,
+    REGIONS_DIRECTORY,
+    DataDirectory,
+    locate_repository,
+)
+from keystead.host.service_user import act_as_owner
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command, format_time
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.schema import SqlDataFormatLevelRepository
+from keystead.primitives.randomness import SystemRandomness
+from keystead.transport.unix import parse_socket_path
+
+BACKUP_TIMEOUT_SECONDS: Final = 3600.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_CHECK_INTERVAL_SECONDS: Final = 10.0
+
+
+class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of ``keystead backup setup``. None keeps the earlier value, or else the default."""
+
+    target: str
+    recovery_key: Path
+    s3_settings: Path | None = None
+    root_secrets: bool | None = None
+    keep: int | None = None
+    keep_days: int | None = None
+
+
+def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
+    """Start the continuous and the automatic full backups, and wait for the first one; raises OperatorError."""
+    require_encrypted_backups(data)
+    has_units = continuous_units.check_whether_systemd_runs_services(data)
+    continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
+    _require_running_coordinator(data)
+    target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
+    newer = reverted_setup.check_for_revert(data, target)
+    keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    policy = continuous_files.read_policy(data) or BackupPolicy("", ())
+    is_new_key = not options.recovery_key.exists()
+    identity = keys_file.load_or_create_recovery_key(options.recovery_key, data, Path(options.target))
+    if newer is not None:
+        keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, identity)
+    keys, policy = _apply_options(options, keys_file.add_recipient(keys, identity), policy)
+    has_ended = newer is not None and newer.end is not None
+    if has_ended:
+        reverted_setup.record_abandoned_streams(data, target, identity)
+    if newer is not None:  # the coordinator may take a backup as soon as the host is no longer behind
+        _store_keys(data, keys)
+        continuous_files.write_policy(data, _update_policy(policy, keys))
+    choices = notices.build_choices(options.target, keys, policy)
+    if not continuous.start_shipping(data, choices, target.s3, replaces_key=has_ended).is_shipping:
+        return continuous.report_idle_coordinator(data)
+    if has_units:
+        continuous_units.enable_backup_writer()
+    _store_keys(data, keys)
+    if newer is not None:
+        reverted_setup.describe_differences(data, newer.choices, choices)
+    warn_about_recovery_key(data, options.recovery_key, keys)
+    if is_new_key and len(keys.recipients) == 1 and read_predecessors(data):
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        print_message("warning: your earlier recovery key does not open this host's backups", f"to add it: {adding}")
+    entry = _order_backup(data, _update_policy(policy, keys))
+    _print_result(data, entry, as_json=as_json)
+    _describe_what_is_left_out(data, options)
+    return ExitStatus.DONE
+
+
+def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
+    if options.root_secrets is not None:
+        keys = replace(keys, root_secrets=options.root_secrets)
+    if options.keep_days is not None:
+        policy = replace(policy, keep_days=options.keep_days)
+    return keys, replace(policy, keep=options.keep or policy.keep)
+
+
+def take_backup_now(data: Path, *, as_json: bool) -> int:
+    """Have the coordinator take a full backup, and wait for it; raises OperatorError."""
+    policy = require_policy(data)
+    _require_running_coordinator(data)
+    notices.require_current_settings(data)
+    _print_result(data, _order_backup(data, policy), as_json=as_json)
+    return ExitStatus.DONE
+
+
+def change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
+    """Add a recovery key, remove recipients, or both, and take a backup; raises OperatorError.
+
+    ``removed`` lists fingerprints, and is None to remove all others.
+    """
+    policy = require_policy(data)
+    settings = _require_settings(data)
+    _require_running_coordinator(data)
+    notices.require_current_settings(data)
+    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    # The policy is written last, so it still lists a recipient whose removal was interrupted.
+    known = {*former.fingerprints, *policy.recipients}
+    for fingerprint in set(removed or ()) - known:
+        raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
+    leaving = former.fingerprints if removed is None else removed
+    staying = [recipient for recipient in former.recipients if recipient.fingerprint not in leaving]
+    keys = replace(former, recipients=tuple(staying))
+    if new_key is not None:
+        identity = keys_file.load_or_create_recovery_key(new_key, data, Path(settings.target))
+        keys = keys_file.add_recipient(keys, identity)
+    if not keys.recipients:
+        replacement = format_command("backup", "recipient", "replace", "--recovery-key", "new.key", data=data)
+        raise ForbiddenError("backups need at least one recipient", f"replace it instead: {replacement}")
+    _store_keys(data, keys)
+    if new_key is not None:
+        warn_about_recovery_key(data, new_key, keys)
+    is_removing = bool(known - set(keys.fingerprints))
+    choices = notices.build_choices(settings.target, keys, policy)
+    if is_removing:
+        # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
+        if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
+            return continuous.report_idle_coordinator(data)
+        policy = replace(policy, drilled=())
+    else:
+        notices.record_choices(data, settings, settings, choices)
+    _print_result(data, _order_backup(data, _update_policy(policy, keys)), as_json=as_json)
+    if is_removing:
+        drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
+        print_message(
+            "a removed key still opens the earlier backups; if it was stolen, see docs/how-to/back-up-and-restore.md",
+            f"its last backup is kept until a drill succeeds; next: {drill}",
+        )
+    return ExitStatus.DONE
+
+
+def require_encrypted_backups(data: Path) -> None:
+    """Raise OperatorError unless the directory has an installation that may write encrypted backups."""
+    create.require_installation(data)
+    if asyncio.run(_read_format_level(data)) < MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS:
+        raise ForbiddenError(
+            "encrypted backups are unavailable until the upgrade is finished", advice.suggest_finishing_upgrade(data)
+        )
+
+
+async def _read_format_level(data: Path) -> int:
+    # Only the database has the level wherever this command runs. A backup job has no coordinator to write it to a file.
+    try:
+        async with open_database_context(locate_repository(data)) as database:
+            return await SqlDataFormatLevelRepository(database).read_data_format_level()
+    except RepositoryError as error:
+        raise UnreachableError(
+            f"cannot read the database: {error}", "check its permissions, and keystead status"
+        ) from None
+
+
+def require_policy(data: Path) -> BackupPolicy:
+    """Return the policy of the automatic backups; raises OperatorError if they are off."""
+    create.require_installation(data)
+    policy = continuous_files.read_policy(data)
+    if policy is None:
+        raise ForbiddenError("automatic backups are not set up on this host", advice.format_setup_command(data))
+    return policy
+
+
+def warn_about_recovery_key(data: Path, file: Path, keys: WriterKeys) -> None:
+    """Say what a recovery key opens, and where it belongs."""
+    state = create.verify_domain(data, create.require_installation(data).domain)
+    power = "it opens every key and credential, without a quorum"
+    if keys.root_secrets is False or (keys.root_secrets is None and list_recovery_members(state, state.version)):
+        power = "it opens every backup and its credentials without a quorum, but the root secrets are left out"
+    need = "no backup can be restored without it"
+    if len(keys.recipients) > 1:
+        need = f"new backups open with each of the recovery keys {', '.join(keys.fingerprints)}; keep the earlier ones"
+    print_message(
+        f"move {file} off this host, and keep two copies apart from the backups",
+        f"{need}. With access to the backups, {power}",
+    )
+
+
+def _require_settings(data: Path) -> BackupSettings:
+    settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    if settings is None:
+        raise ForbiddenError("this host has no backup target", advice.format_setup_command(data))
+    return settings
+
+
+def _require_running_coordinator(data: Path) -> None:
+    address = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
+    try:
+        # The absolute path may be too long for a socket.
+        with chdir(data), socket.socket(socket.AF_UNIX) as connection:
+            connection.connect(str(parse_socket_path(address)))
+    except (FileNotFoundError, ConnectionError):
+        raise UnreachableError(
+            "the coordinator, which takes the backups, does not respond",
+            f"start Keystead; {format_command('status', data=data)} says how",
+        ) from None
+
+
+def _store_keys(data: Path, keys: WriterKeys) -> None:
+    """Record the changed recipients in the audit trail, and only then change them."""
+    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    changes = {
+        **{name: "add-recipient" for name in keys.fingerprints if name not in former.fingerprints},
+        **{name: "remove-recipient" for name in former.fingerprints if name not in keys.fingerprints},
+    }
+    if keys.root_secrets != former.root_secrets:
+        changes["all"] = "include-root-secrets" if keys.root_secrets else "exclude-root-secrets"
+    for name, action in changes.items():
+        with (
+            act_as_owner(data / service_names.AUTHENTICATION_SERVICE),
+            open_audit_trail_for_command(data, action, group="backup") as (trail, event),
+        ):
+            trail.record(replace(event, concerned={f"backup-recipient/{name}": {}}))
+    keys_file.write_writer_keys(data, keys)
+
+
+def _update_policy(policy: BackupPolicy, keys: WriterKeys) -> BackupPolicy:
+    return replace(policy, keys_digest=keys.digest, recipients=keys.fingerprints)
+
+
+def _order_backup(data: Path, policy: BackupPolicy) -> BackupEntry:
+    """Store the policy with a new order, and return the backup that fulfils it; raises OperatorError."""
+    order = SystemRandomness().generate_bytes(16).hex()
+    continuous_files.write_policy(data, replace(policy, order=order))
+    started = checked = time.monotonic()
+    while time.monotonic() - started < BACKUP_TIMEOUT_SECONDS:
+        # A later order, from another command, begins later too, so its backup is as good.
+        order = require_policy(data).order
+        catalog = continuous_files.read_catalog(data)
+        if catalog is not None and catalog.entries and catalog.entries[-1].order == order:
+            return catalog.entries[-1]
+        if catalog is not None and catalog.failed_order == order:
+            raise _build_backup_error(data, catalog.failure)
+        if time.monotonic() - checked >= _CHECK_INTERVAL_SECONDS:
+            checked = time.monotonic()
+            _require_running_coordinator(data)
+            if reason := continuous_files.read_failure_reason(data):
+                raise _build_backup_error(data, reason)
+            print_message(f"still taking the backup, after {checked - started:.0f} s")
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    raise _build_backup_error(data, "it is not finished after an hour")
+
+
+def _build_backup_error(data: Path, reason: str) -> OperatorError:
+    return OperatorError(
+        f"no full backup was stored: {reason}",
+        f"correct that; the coordinator keeps trying, and {format_command('status', data=data)} shows the result",
+    )
+
+
+def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> None:
+    if entry.proof is Proof.FAILED:
+        raise OperatorError(
+            f"the backup is stored, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
+        )
+    state = create.verify_domain(data, create.require_installation(data).domain)
+    location = f"{_require_settings(data).target.rstrip('/')}/{entry.stream_id}/{entry.name}"
+    if as_json:
+        print_json(automatic_status.summarize_entry(entry, location))
+    else:
+        print_lines(f"backup of {format_time(entry.taken)}: encrypted, {entry.proof} and stored as {location}")
+    if not entry.has_root_secrets:
+        print_message(advice.describe_missing_root_secrets(state, entry.domain_version))
+    if entry.is_on_host:
+        print_message(automatic_status.ON_HOST_WARNING)
+
+
+def _describe_what_is_left_out(data: Path, options: SetupOptions) -> None:
+    if (data / OBJECT_STORE_DIRECTORY).is_dir():
+        print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
+    for region in DataDirectory(data).list_additional_regions():
+        words = ["backup", "setup", "--to", options.target, "--recovery-key", str(options.recovery_key)]
+        if options.s3_settings is not None:
+            words += ["--s3-settings", str(options.s3_settings)]
+        if continuous_files.read_policy(data / REGIONS_DIRECTORY / region) is None:
+            command = format_command(*words, data=data / REGIONS_DIRECTORY / region)
+            print_message(f"the region {region} needs backups of its own; next: {command}")
+    print_message("changes now reach the target within seconds, and a full backup is taken and tested every day")

@@ -1,0 +1,1 @@
+"""Reports on a host's backups."""

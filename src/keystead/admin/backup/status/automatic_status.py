@@ -1,0 +1,162 @@
+"""The automatic backups in ``keystead status`` and ``keystead backup list``."""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup import advice
+from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.status.next_steps import Problem
+from keystead.backup.full import recovery_keys
+from keystead.backup.state import continuous_files, state_files
+from keystead.core.backup.catalog import DAY_MS, BackupEntry, Proof
+from keystead.core.backup.segments import derive_stream_id
+from keystead.core.domain.backup_secrets import has_secret_outside_hosts
+from keystead.errors import OperatorError
+from keystead.host.system import HostClock
+from keystead.output.formatting import format_command, format_elapsed
+
+MAX_BACKUP_AGE_MS: Final = 2 * DAY_MS
+FAILED_TEST_ADVICE: Final = "keep the earlier backups, and see docs/how-to/back-up-and-restore.md#if-a-test-fails"
+ON_HOST_WARNING: Final = (
+    "the backup target is on the same file system as the data, so one failure can destroy both: "
+    "set up backups to another disk or host"
+)
+
+
+class RecipientReport(msgspec.Struct, frozen=True):
+    """A recovery key that opens the backups."""
+
+    fingerprint: str
+    added: int
+    drilled: bool
+    """Whether a drill on this host has succeeded with it."""
+
+
+class AutomaticBackupReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The automatic backups in ``keystead status --json``. Times are in milliseconds since the Unix epoch."""
+
+    target: str
+    recipients: list[RecipientReport]
+    taken: int | None = None
+    proof: Proof | None = None
+    """The result of testing the last backup."""
+    proved_at: int | None = None
+    """The time of the last backup that was proved, and that the target still has."""
+    restorable: bool = False
+    """Whether the target, a recovery key and ``also_needs`` restore this host, up to the continuous backup's lag."""
+    also_needs: str | None = None
+    is_on_host: bool = False
+    failure: str | None = None
+
+
+class StoredBackupReport(msgspec.Struct, frozen=True):
+    """One encrypted backup in the JSON output of commands."""
+
+    file: str
+    taken: int
+    size: int
+    proof: Proof
+    is_damaged: bool
+    has_root_secrets: bool
+    recipients: Sequence[str]
+    recoverable_keys: Sequence[str] | None = None
+    """In a list: the shredded and suspended keys that it brings back; None if that is not known."""
+
+
+def summarize_entry(entry: BackupEntry, file: str) -> StoredBackupReport:
+    """Return the public part of a catalog entry."""
+    return StoredBackupReport(
+        file, entry.taken, entry.size, entry.proof, entry.is_damaged, entry.has_root_secrets, entry.recipients
+    )
+
+
+def check_automatic_backups(
+    data: Path, continuous: ContinuousBackupReport | None
+) -> tuple[AutomaticBackupReport | None, list[Problem], list[str]]:
+    """Return the report, problems and warnings. There are none if backups are off, or this user cannot read them."""
+    try:
+        report, warnings = _build_report(data, continuous)
+    except (OSError, OperatorError):
+        return None, [], []
+    return report, [] if report is None else list(_find_problems(report, data)), warnings
+
+
+def _build_report(
+    data: Path, continuous: ContinuousBackupReport | None
+) -> tuple[AutomaticBackupReport | None, list[str]]:
+    policy = continuous_files.read_policy(data)
+    settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
+    if policy is None or settings is None:
+        return None, []
+    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    recipients = [
+        RecipientReport(recipient.fingerprint, recipient.added, recipient.fingerprint in policy.drilled)
+        for recipient in keys.recipients
+    ]
+    catalog = continuous_files.read_catalog(data)
+    failure = "" if catalog is None else catalog.failure
+    report = AutomaticBackupReport(target=settings.target, recipients=recipients, failure=failure or None)
+    if catalog is None or not catalog.entries:
+        return report, []
+    last = catalog.entries[-1]
+    state = read_domain(DomainDocumentLocation(data=data)).state
+    current = (derive_stream_id(settings.stream_key), state.version, keys.digest)
+    is_current = (last.stream_id, last.domain_version, last.keys_digest) == current
+    is_continued = continuous is not None and not continuous.failing and not continuous.needs_full_backup
+    can_be_opened = last.has_root_secrets or has_secret_outside_hosts(state, last.domain_version)
+    damage = "the last full backup is missing or damaged in the target" if last.is_damaged else None
+    report = msgspec.structs.replace(
+        report,
+        taken=last.taken,
+        proof=last.proof,
+        proved_at=next(
+            (entry.taken for entry in catalog.entries[::-1] if entry.is_usable and entry.proof is Proof.PROVED), None
+        ),
+        restorable=last.is_usable and is_current and is_continued and can_be_opened,
+        also_needs=None if last.has_root_secrets else advice.describe_needed_secrets(state, last.domain_version),
+        is_on_host=last.is_on_host,
+        failure=report.failure or damage or last.problem or None,
+    )
+    warnings = [ON_HOST_WARNING] if last.is_on_host else []
+    if not can_be_opened:
+        warnings.append(advice.describe_missing_root_secrets(state, last.domain_version))
+    if catalog.retention_failure:
+        warnings.append(
+            "expired backups stay in the target, and keep shredded keys recoverable until its own rules delete them: "
+            f"{catalog.retention_failure}"
+        )
+    return report, warnings
+
+
+def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Problem]:
+    retry = format_command("backup", "now", data=data)
+    if report.proof is Proof.FAILED:
+        yield Problem(f"the last full backup failed its test: {report.failure}", FAILED_TEST_ADVICE)
+    elif report.failure is not None:
+        yield Problem(f"automatic full backups are failing: {report.failure}", f"correct that, and run {retry}")
+    elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
+        yield Problem("the backup target has no full backup of the last two days", retry)
+
+
+def describe_automatic_backups(report: AutomaticBackupReport, now: int) -> str:
+    """Return the text about the last full backup."""
+    if report.taken is None:
+        return "no full backup yet"
+    text = f"encrypted, {report.proof} {format_elapsed(report.taken, now)} ago"
+    if report.proof is not Proof.PROVED and report.proved_at is not None:
+        text += f", last proved {format_elapsed(report.proved_at, now)} ago"
+    if report.also_needs is not None:
+        return f"{text}, cannot be restored without {report.also_needs}"
+    return f"{text}, can be restored" if report.restorable else f"{text}, cannot be restored up to now"
+
+
+def describe_recipients(report: AutomaticBackupReport) -> str:
+    """Return the text about the target and the recovery keys."""
+    names = [
+        recipient.fingerprint + ("" if recipient.drilled else " (no drill yet)") for recipient in report.recipients
+    ]
+    return f"to {report.target}, for the recovery key{'s' * (len(names) > 1)} {', '.join(names)}"

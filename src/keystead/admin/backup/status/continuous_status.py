@@ -1,0 +1,125 @@
+"""The continuous backup in ``keystead status``, from the metrics and files of this host's coordinator."""
+
+import errno
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup.advice import describe_newer_notice, format_setup_command
+from keystead.admin.status.next_steps import Problem
+from keystead.backup.state import state_files
+from keystead.backup.state.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
+from keystead.core import metrics
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.output.formatting import format_command, format_elapsed
+
+MAX_LAG_SECONDS: Final = 60
+_CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
+
+
+class ContinuousBackupReport(msgspec.Struct, frozen=True):
+    """The state of the continuous backup in ``keystead status --json``."""
+
+    lag_seconds: float
+    """Time since the target last had every change."""
+    failing: bool
+    needs_full_backup: bool
+    host_rolled_back: bool
+
+
+def summarize_continuous_backup(coordinator: MonitoringReport | None) -> ContinuousBackupReport | None:
+    """Return the state of the continuous backup; None if it is off or the coordinator does not respond."""
+    values = {} if coordinator is None else {sample.metric: sample.value for sample in coordinator.samples}
+    lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG_METRIC.name)
+    if lag_seconds is None:
+        return None
+    return ContinuousBackupReport(
+        lag_seconds=lag_seconds,
+        failing=bool(values.get(metrics.CONTINUOUS_BACKUP_FAILING_METRIC.name)) or lag_seconds > MAX_LAG_SECONDS,
+        needs_full_backup=bool(values.get(metrics.FULL_BACKUP_NEEDED_METRIC.name)),
+        host_rolled_back=bool(values.get(metrics.HOST_ROLLBACK_DETECTED_METRIC.name)),
+    )
+
+
+def describe_continuous_backup(report: ContinuousBackupReport | None) -> str:
+    """Return the text that ``keystead status`` appends to the line about the last full backup."""
+    if report is None:
+        return ""
+    if report.needs_full_backup:
+        return "; continuous backup needs a new full backup"
+    return f"; continuous backup complete as of {_format_lag(report)} ago"
+
+
+def find_continuous_backup_problems(
+    report: ContinuousBackupReport | None, data: Path, full_backup: str
+) -> Iterator[Problem]:
+    """Yield the problems that would prevent a restore up to the present. None of them affects key use.
+
+    ``data`` is the absolute path of the data directory, and ``full_backup`` is the command that takes a full backup.
+    """
+    if report is None:
+        return
+    origin = reason = newer = None
+    with suppress(OSError):  # under systemd, only root can read these files
+        origin = read_foreign_origin(data)
+        reason = read_failure_reason(data)
+        newer = read_newer_notice(data)
+    # The coordinator decides: this command may see the directory through another mount, or from outside a container.
+    if origin is not None and report.failing:
+        yield Problem(
+            origin.describe_copy(),
+            f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
+            f"after a move: {_format_enable_command(data)}; "
+            f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})",
+        )
+        return
+    if newer is not None:
+        step = f"once no changes are missing, set up backups with a current recovery key: {format_setup_command(data)}"
+        yield Problem(describe_newer_notice(newer), step)
+        if newer.end is not None:
+            return
+    elif report.host_rolled_back:
+        yield Problem(
+            "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
+            "revoked access keys may work again",
+            f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat those changes and run {full_backup}",
+        )
+    elif report.needs_full_backup:
+        yield Problem("the continuous backup cannot be restored up to now without a new full backup", full_backup)
+    if report.failing:
+        yield Problem(
+            f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}",
+            f"check the target, and {_suggest_repair(reason, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})",
+        )
+
+
+def _suggest_repair(reason: str | None, data: Path) -> str:
+    if not reason:
+        return "look for continuous_backup_failed in the coordinator's log"
+    step = f"correct this error: {reason}"
+    # The coordinator never creates its directory, because it cannot tell a deleted one from a disk that is not mounted.
+    if reason.startswith(f"[Errno {errno.ENOENT}]"):
+        step += f"; mount the target, or if its files are lost: {format_setup_command(data)}"
+    return step
+
+
+def find_continuous_backup_warnings(data: Path) -> list[str]:
+    """Return a warning if a restore has switched continuous backup off, and no operator has decided about it since."""
+    directory = data / COORDINATOR_SERVICE
+    with suppress(OSError):
+        was_enabled = (directory / state_files.REPLAY_START_POSITION_FILE).exists()
+        if was_enabled and not (directory / state_files.SETTINGS_FILE).exists():
+            return [f"continuous backup is off since this host was restored: {format_setup_command(data)}"]
+    return []
+
+
+def _format_enable_command(data: Path) -> str:
+    return format_command("backup", "continuous", "--to", "TARGET", data=data)
+
+
+def _format_lag(report: ContinuousBackupReport) -> str:
+    return format_elapsed(0, int(report.lag_seconds * 1000))

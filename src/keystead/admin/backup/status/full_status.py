@@ -1,0 +1,66 @@
+"""The last full backup in ``keystead status``."""
+
+import msgspec
+
+from keystead.admin.backup import advice
+from keystead.core.backup.catalog import Proof
+from keystead.core.domain.state import DomainState
+from keystead.output.formatting import format_elapsed
+from keystead.persistence.backups import read_last_backup_content
+from keystead.persistence.database import Database
+from keystead.persistence.rotations import read_last_backup
+
+
+class BackupReport(msgspec.Struct, frozen=True):
+    """The last backup in the JSON output."""
+
+    taken: int
+    """Time of the backup, in milliseconds since the Unix epoch."""
+    restorable: bool | None
+    """Whether the domain still has the domain keys that the backup needs; None if those are unknown."""
+    has_root_secrets: bool | None = None
+    """None if that was not recorded."""
+    also_needs: str | None = None
+    """What else a restore needs if the backup lacks root secrets."""
+    encrypted: bool = False
+    proof: Proof | None = None
+    """Whether an encrypted backup was proved, or only checked."""
+
+
+async def check_last_backup(
+    database: Database, state: DomainState, backup_command: str
+) -> tuple[BackupReport | None, list[str]]:
+    """Return the last backup, if there is one, and the warnings about it. Raises RepositoryError."""
+    last = await read_last_backup(database)
+    content = await read_last_backup_content(database)
+    if last is None or content is None:
+        return None, []
+    taken, domain_keys = last
+    restorable = None if domain_keys is None else domain_keys <= {entry.id for entry in state.domain_keys}
+    needs = None if content.has_root_secrets else advice.describe_needed_secrets(state, content.domain_version)
+    report = BackupReport(taken, restorable, content.has_root_secrets, needs, content.proof is not None, content.proof)
+    if restorable is False:
+        problem = "the last backup cannot be restored: a domain key that it needs has been dropped"
+        return report, [f"{problem}. Take another: {backup_command}"]
+    next_step = advice.suggest_safer_backup(state, content.domain_version, backup_command)
+    if content.has_root_secrets or next_step is None:
+        return report, []
+    if content.has_root_secrets is None:
+        return report, [f"the last backup may lack root secrets, and then opens no key without {needs}. {next_step}"]
+    return report, [f"the last backup has no root secrets, and opens no key without {needs}. {next_step}"]
+
+
+def describe_backup(backup: BackupReport | None, now: int) -> str:
+    """Return the text about the last backup. It promises no restore, because this host has not read it back."""
+    if backup is None:
+        return "none yet: see keystead backup setup --help (docs/how-to/back-up-and-restore.md)"
+    summary = f"{format_elapsed(backup.taken, now)} ago, unencrypted"
+    if backup.encrypted:
+        summary = f"encrypted, {backup.proof} {format_elapsed(backup.taken, now)} ago"
+    if backup.restorable is False:
+        return f"{summary}, cannot be restored"
+    if backup.has_root_secrets is None:
+        return f"{summary}, may lack root secrets"
+    if backup.has_root_secrets:
+        return f"{summary}, with root secrets"
+    return f"{summary}, cannot be restored without {backup.also_needs}"

@@ -1,0 +1,70 @@
+"""``keystead backup list``: this host's retained backups, and the shredded and suspended keys that they bring back."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from keystead.admin.backup.settings.setup import require_policy
+from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status.automatic_status import StoredBackupReport
+from keystead.backup.state import continuous_files, full_files
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.formatting import format_command, format_time
+from keystead.services.security_module.backup_proof import ClosedKeys
+
+
+def list_backups(data: Path, *, as_json: bool) -> int:
+    """Print the backups in the coordinator's catalog, oldest first; raises OperatorError."""
+    require_policy(data)
+    catalog = continuous_files.read_catalog(data)
+    entries = () if catalog is None else catalog.entries
+    names = [f"{full_files.DIRECTORY}/{entry.id}{full_files.CLOSED_KEYS_SUFFIX}" for entry in entries]
+    closed = [continuous_files.read_state_file(data, name, ClosedKeys) for name in names]
+    reports = [
+        replace(automatic_status.summarize_entry(entry, f"{entry.stream_id}/{entry.name}"), recoverable_keys=keys)
+        for entry, keys in zip(entries, find_recoverable_keys(closed), strict=True)
+    ]
+    if as_json:
+        print_json(reports)
+        return ExitStatus.DONE
+    if not reports:
+        print_message(f"no automatic backup is stored yet; {format_command('status', data=data)} shows why")
+        return ExitStatus.DONE
+    for report in reports:
+        _print_backup(report)
+    print_message(
+        "each of them also brings back keys that were shredded or suspended after the newest one",
+        f"to list those too, first run {format_command('backup', 'now', data=data)}",
+    )
+    return ExitStatus.DONE
+
+
+def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str] | None]:
+    """Return for each backup the keys that were closed later, or whose material it has although they were shredded.
+
+    A backup also brings back keys that are younger than itself, because the continuous backup follows it. The result
+    is None for a backup in which no key was opened.
+    """
+    shredded_later: set[str] = set()
+    suspended_now = next((set(closed.suspended) for closed in reversed(backups) if closed is not None), set())
+    results: list[list[str] | None] = []
+    for closed in reversed(backups):
+        if closed is None:
+            results.append(None)
+            continue
+        later = (shredded_later | suspended_now) - {*closed.shredded, *closed.suspended}
+        results.append(sorted(later | set(closed.recoverable)))
+        shredded_later.update(closed.shredded)
+    return results[::-1]
+
+
+def _print_backup(report: StoredBackupReport) -> None:
+    state = "missing or damaged" if report.is_damaged else report.proof
+    print_lines(f"{format_time(report.taken)}  {state}  for {', '.join(report.recipients)}  {report.file}")
+    if report.recoverable_keys is None:
+        print_lines(
+            "  with the root secrets or recovery member of its time, brings back every key shredded or suspended later"
+        )
+    elif report.recoverable_keys:
+        print_lines(f"  can bring back these shredded or suspended keys: {', '.join(report.recoverable_keys)}")

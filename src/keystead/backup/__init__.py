@@ -1,0 +1,1 @@
+"""Backups, as the coordinator and the operators' commands share them."""

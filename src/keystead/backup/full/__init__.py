@@ -1,0 +1,1 @@
+"""Creates, encrypts and unpacks full backups (``spec/encrypted-backups.md``)."""

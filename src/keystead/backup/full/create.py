@@ -1,0 +1,461 @@
+"""Creates a full backup of a data directory, whether or not Keystead is running."""
+
+import asyncio
+import errno
+import os
+import shutil
+import sqlite3
+import time
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.backup.full.archive import (
+    BACKUP_FORMAT_VERSION,
+    Manifest,
+    build_manifest_entry,
+    unpack_archive,
+    write_archive,
+)
+from keystead.backup.full.recovery_keys import WRITER_DIRECTORY
+from keystead.backup.state import continuous_files, full_files, state_files
+from keystead.core.backup.catalog import Proof
+from keystead.core.domain import domain_token
+from keystead.core.domain.installation import TokenInstallationStage
+from keystead.core.domain.state import DomainState
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal, RepositoryUnavailable
+from keystead.host import builtin_database, service_names, system
+from keystead.host.config import production, schema
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    LOG_DIRECTORY,
+    OBJECT_STORE_DIRECTORY,
+    RECOVERY_COPY_DIRECTORY,
+    REGIONS_DIRECTORY,
+    RUN_DIRECTORY,
+    SQLITE_FILE,
+    DataDirectory,
+    Installation,
+    locate_repository,
+)
+from keystead.host.open_directories import move_file_into_directory, open_directory
+from keystead.host.safe_paths import (
+    read_regular_file,
+    require_trusted_link,
+    resolve_private_directory,
+    resolve_safely,
+    write_new_file,
+)
+from keystead.identifiers import DomainId
+from keystead.persistence import backups, domain_directory, journal_copy, rewrapping, sqlite
+from keystead.persistence.database import Statement, Transaction
+from keystead.persistence.database_copy import SQLITE_WRITE_ERRORS, copy_database
+from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
+from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
+from keystead.primitives.randomness import SystemRandomness
+
+_MAX_COPY_ATTEMPTS: Final = 5
+_EXCLUDED_FILE_NAMES: Final = frozenset(
+    {
+        str(RUN_DIRECTORY),
+        str(LOG_DIRECTORY),
+        service_names.EVENT_READER_SERVICE,
+        str(RECOVERY_COPY_DIRECTORY),
+        str(REGIONS_DIRECTORY),
+        str(OBJECT_STORE_DIRECTORY),
+        production.KEY_REPOSITORY_DIRECTORY.name,
+        "lock",
+        ".gitignore",
+        WRITER_DIRECTORY.name,
+    }
+    | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
+)
+"""Files that are recreated at startup, databases and their copies, and regions and objects (backed up separately)."""
+_SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
+_DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
+"""How long to wait for the domain's documents to arrive on a host that has just started."""
+
+
+def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, DomainState]:
+    """Write a backup and verify it, leaving nothing behind on failure. Raises OperatorError.
+
+    The target may be in another user's directory. That user can then delete or replace the backup, but not read it.
+    """
+    installation = require_installation(data)
+    if root_slots:
+        _require_local_modules(data)
+    work_parent = _choose_staging_location(target.parent)
+    try:
+        with (
+            open_directory(target.parent) as directory_fd,
+            TemporaryDirectory(prefix=".keystead-", dir=work_parent) as work,
+        ):
+            _require_unused_name(target, directory_fd)
+            backup = Path(work) / "backup"
+            with TemporaryDirectory(dir=work) as copy:
+                manifest, state, record = _write_backup(
+                    data, installation.domain, Path(copy) / "data", backup, root_slots=root_slots
+                )
+            with TemporaryDirectory(dir=work) as verification_directory:
+                unpack_archive(backup, Path(verification_directory))
+            _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
+            move_file_into_directory(directory_fd, backup, target.name)
+            os.fsync(directory_fd)
+    except OSError as error:
+        raise OperatorError(
+            f"cannot write {target}: {error.strerror}",
+            f"free some space in {work_parent} for the backup's temporary files, or choose another file with --to",
+        ) from None
+    record_backup(data, manifest)
+    if record is not None:
+        _save_last_full_backup_record(data, record)
+    return manifest, state
+
+
+def require_installation(data: Path) -> Installation:
+    """Return the settings of a data directory; raises NotFoundError if it has none."""
+    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    if installation is None:
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+    return installation
+
+
+def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None) -> None:
+    """Record a backup in the database, with its proof if it is encrypted; raises OperatorError."""
+    content = backups.BackupContent(manifest.version, manifest.has_root_secrets, proof)
+    repository = locate_repository(data)
+    if is_postgresql_url(repository):
+        asyncio.run(_record_backup_in_postgresql(repository, manifest, content))
+    else:
+        _record_backup_in_sqlite(Path(repository), manifest, content)
+
+
+def _choose_staging_location(directory: Path) -> Path:
+    """Return the directory in which to assemble a backup.
+
+    This is the target directory, or the system's temporary directory if other users can write to the target.
+    """
+    return resolve_private_directory(Path(gettempdir()) if resolve_safely(directory).risk else directory)
+
+
+def _require_local_modules(data: Path) -> None:
+    """Raise ForbiddenError if the modules run elsewhere, such as in other pods, so their root secrets are not here."""
+    names = service_names.read_module_list(data)
+    if not any((data / name).is_dir() for name in names):
+        raise ForbiddenError(
+            f"--with-root-slots needs the security modules' files, but those of {', '.join(names)} are not in {data}",
+            "omit --with-root-slots, and set up offline recovery instead; see docs/how-to/disaster-recovery.md",
+        )
+
+
+def _require_unused_name(target: Path, directory_fd: int) -> None:
+    if target.name in os.listdir(directory_fd):
+        raise ForbiddenError(f"{target} already exists", "choose another file with --to")
+
+
+def _write_backup(
+    data: Path, domain: str, copy: Path, backup: Path, *, root_slots: bool
+) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
+    """Copy the data to a new directory, and archive the copy.
+
+    Returns the manifest, the domain state, and the record of this backup that the continuous backup needs (None if
+    continuous backup is off).
+    """
+    # Read this first, so that the copy contains everything that was shipped before this point.
+    start = continuous_files.read_replay_starting_point(data)
+    started_at = copy_snapshot(data, domain, copy, copy / SQLITE_FILE, root_slots=root_slots)
+    continuous_files.store_replay_starting_point(copy, start)
+    state = verify_domain(copy, domain)
+    manifest = build_manifest(copy, state, started_at, root_slots=root_slots)
+    write_archive(backup, manifest, copy)
+    return (
+        manifest,
+        state,
+        None if start is None else continuous_files.build_full_backup_record(copy, start, started_at, state),
+    )
+
+
+def build_manifest(copy: Path, state: DomainState, taken: int, *, root_slots: bool) -> Manifest:
+    """Check the database in a copy of a data directory, and list the copy's files; raises OperatorError."""
+    return Manifest(
+        format=BACKUP_FORMAT_VERSION,
+        id=SystemRandomness().generate_bytes(16).hex(),
+        taken=taken,
+        domain=state.domain.hex(),
+        version=state.version,
+        domain_keys=find_needed_domain_keys(copy, state),
+        root_slots=root_slots,
+        files=[build_manifest_entry(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
+    )
+
+
+def verify_domain(directory: Path, domain: str) -> DomainState:
+    """Return the newest state of the domain, verified from the documents of a data directory; raises OperatorError."""
+    try:
+        return domain_directory.DomainDirectory(
+            system.HostDisk(directory / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))
+        ).state
+    except (Refusal, ValueError) as error:
+        raise ForbiddenError(
+            f"the domain documents in {directory / DOMAIN_DIRECTORY} failed verification: {error}",
+            "use an older backup",
+        ) from None
+
+
+def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
+    """Return the IDs of the domain keys that are needed to decrypt the key records in a data directory.
+
+    Leftover records of shredded keys, whose domain key was destroyed on purpose, are ignored. Raises OperatorError if a
+    live key's metadata is under a domain key that no longer exists.
+    """
+    try:
+        with closing(sqlite.connect_to_read(directory / SQLITE_FILE)) as connection:
+            sqlite.require_unmodified_schema(connection)
+            if connection.execute("PRAGMA integrity_check").fetchone() != ("ok",):
+                raise OperatorError("the copy of the database is damaged", "check the disk")
+            heads, tokens = (
+                _query_domain_keys(connection, statement)
+                for statement in (
+                    rewrapping.SELECT_DOMAIN_KEYS_USED_BY_METADATA,
+                    rewrapping.SELECT_DOMAIN_KEYS_USED_BY_KEY_MATERIAL,
+                )
+            )
+    except (sqlite3.Error, RepositoryUnavailable) as error:
+        raise OperatorError(
+            f"cannot read the database in the backup: {error}", "take a new backup, or use an older backup to restore"
+        ) from None
+    known = list_held_domain_keys(directory, state)
+    if dropped := sorted(heads - known):
+        raise ForbiddenError(
+            f"key records need domain keys that were dropped: {', '.join(key.hex()[:16] for key in dropped)}",
+            "use a newer backup: these records cannot be decrypted any more",
+        )
+    return sorted(key.hex() for key in (heads | tokens) & known)
+
+
+def list_held_domain_keys(directory: Path, state: DomainState) -> set[bytes]:
+    """Return the IDs of the domain keys that the modules of a data directory have, or are about to receive."""
+    return {entry.id for entry in state.domain_keys} | _read_pending_domain_keys(directory)
+
+
+def _query_domain_keys(connection: sqlite.Connection, statement: str) -> set[bytes]:
+    return {bytes(key) for (key,) in connection.execute(statement)}
+
+
+def _read_pending_domain_keys(directory: Path) -> set[bytes]:
+    """Return the domain keys in the domain token that is still being installed; modules may already use them."""
+    begun = domain_directory.DomainTokenFiles(
+        system.HostDisk(directory / DOMAIN_DIRECTORY, public=True)
+    ).last_started_domain_token
+    try:
+        body = None if begun is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(begun).body)
+    except FormatError:
+        return set()
+    return set() if body is None else {entry.id for entry in body.state.domain_keys}
+
+
+def _record_backup_in_sqlite(repository: Path, manifest: Manifest, content: backups.BackupContent) -> None:
+    """Record the backup and the domain keys that it needs, so that the coordinator does not destroy them too early."""
+    try:
+        with closing(sqlite.connect_to_write(repository)) as connection:
+            revision = connection.execute(SELECT_INSTALLED_REVISIONS).fetchall()[-1][0]
+            for statement in _build_record_statements(manifest, content, revision):
+                connection.execute(*statement)
+    except (sqlite3.Error, RepositoryUnavailable) as error:
+        raise _build_backup_not_recorded_error(error) from None
+
+
+async def _record_backup_in_postgresql(repository: str, manifest: Manifest, content: backups.BackupContent) -> None:
+    async def record(transaction: Transaction) -> None:
+        revision = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
+        for statement in _build_record_statements(manifest, content, revision):
+            await transaction.execute(*statement)
+
+    try:
+        async with open_database_context(repository) as database:
+            await database.write(record)
+    except RepositoryUnavailable as error:
+        raise _build_backup_not_recorded_error(error) from None
+
+
+def _build_record_statements(manifest: Manifest, content: backups.BackupContent, revision: str) -> list[Statement]:
+    domain_keys = bytes.fromhex("".join(manifest.domain_keys))
+    return backups.build_backup_statements(revision, bytes.fromhex(manifest.id), manifest.taken, domain_keys, content)
+
+
+def _save_last_full_backup_record(data: Path, record: state_files.FullBackupRecord) -> None:
+    try:
+        continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP_FILE, record)
+    except OSError as error:
+        raise OperatorError(
+            f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR_SERVICE}: "
+            f"{error.strerror}",
+            "check that the directory is writable and has free space, then take another backup",
+        ) from None
+
+
+def _build_backup_not_recorded_error(error: Exception) -> OperatorError:
+    return OperatorError(
+        f"the backup is complete, but cannot be recorded in the database: {error}", "take another one later"
+    )
+
+
+def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_slots: bool) -> int:
+    """Copy a consistent snapshot of the data to a directory and a database file; return when the copy began.
+
+    If the domain changes during the copy, the copy starts over. Without that retry, the snapshot could combine new key
+    records with an old version of the domain, in which their domain key is not usable.
+    """
+    _wait_for_domain_documents(data, domain)
+    for _ in range(_MAX_COPY_ATTEMPTS):
+        started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
+        copy.mkdir(mode=0o700, exist_ok=True)
+        copy_repository(data, database)
+        complete_copy(data, copy, database, root_slots=root_slots)
+        if _read_files(copy / DOMAIN_DIRECTORY) == documents:
+            return started_at
+        database.unlink()
+        shutil.rmtree(copy)
+    raise OperatorError(
+        "the domain changed during every attempt to copy the data",
+        "take the backup again when keystead domain status shows no change in progress",
+    )
+
+
+def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -> None:
+    """Add the host's files to a copy of its database. If that file is elsewhere, the directory gets a link to it."""
+    if database != copy / SQLITE_FILE:
+        (copy / SQLITE_FILE).symlink_to(database)
+    _trim_journal(database)
+    _copy_files(data, copy, root_slots=root_slots)
+    _remove_database_url_from_backup(DataDirectory(copy))
+
+
+def _wait_for_domain_documents(data: Path, domain: str) -> None:
+    """Wait until this host's domain files are as new as the shared database; raises OperatorError on timeout.
+
+    If another host made the latest domain change, the new files may not have been copied to this host yet.
+    """
+    repository = locate_repository(data)
+    if not is_postgresql_url(repository):
+        return
+    try:
+        newest = asyncio.run(_query_newest_domain_version(repository))
+    except RepositoryUnavailable as error:
+        raise _build_copy_error(format_display_name(repository), error) from None
+    for _ in range(_DOCUMENT_SYNC_TIMEOUT_SECONDS):
+        if verify_domain(data, domain).version >= newest:
+            return
+        time.sleep(1)
+    raise OperatorError(
+        f"{data / DOMAIN_DIRECTORY} is out of date: it does not contain domain version {newest} yet",
+        "check that the coordinator is running, and that this host's 'link' service connects it to the other hosts",
+    )
+
+
+async def _query_newest_domain_version(repository: str) -> int:
+    async with open_database_context(repository) as database:
+        ((version,),) = await database.fetch(_SELECT_NEWEST_VERSION, (TokenInstallationStage.INSTALLED,))
+        return int(version)
+
+
+def copy_repository(data: Path, target: Path) -> None:
+    """Copy a data directory's repository, whether SQLite or PostgreSQL, to a SQLite file.
+
+    Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
+    """
+    repository = locate_repository(data)
+    try:
+        copy_database(repository, target)
+    except RepositoryUnavailable as error:
+        raise _build_copy_error(format_display_name(repository), error) from None
+
+
+def _trim_journal(repository: Path) -> None:
+    try:
+        continuous_files.trim_journal(repository)
+    except sqlite3.Error as error:
+        if error.sqlite_errorname in SQLITE_WRITE_ERRORS:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
+        raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
+
+
+def _remove_database_url_from_backup(directory: DataDirectory) -> None:
+    """Remove the database URL from the backup's settings, so that a restore uses the backup's own SQLite file.
+
+    The original database may still be in use by other hosts.
+    """
+    installation = directory.read_installation()
+    if installation is not None and installation.repository is not None:
+        directory.replace_installation_record(replace(installation, repository=None))
+
+
+def _build_copy_error(source: Path | str, error: Exception) -> OperatorError:
+    return OperatorError(f"cannot copy the database {source}: {error}", "check its permissions, and keystead status")
+
+
+def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:
+    entries = [path for path in sorted(data.iterdir()) if _is_included_top_level_entry(path)]
+    for path in sorted(entries, key=lambda entry: entry.name == str(DOMAIN_DIRECTORY)):  # the domain's documents last
+        require_trusted_link(path)
+        if path.is_dir():
+            _copy_directory(path.resolve(), copy / path.name, root_slots=root_slots)
+        else:
+            write_new_file(copy / path.name, read_regular_file(path))
+
+
+def _is_included_top_level_entry(path: Path) -> bool:
+    return not (
+        path.name in _EXCLUDED_FILE_NAMES or path.name.startswith(str(SQLITE_FILE)) or path.name.endswith(".new")
+    )
+
+
+def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
+    """Copy a consistent snapshot of a service's directory, so that a module's state file matches its root secret."""
+    for _ in range(_MAX_COPY_ATTEMPTS):
+        before = _read_files(source)
+        if before == _read_files(source):
+            break
+    else:
+        raise OperatorError(f"{source} changed during every attempt to copy it", "take the backup again")
+    for path, content in before.items():
+        if root_slots or not path.match(service_names.ROOT_SECRET_FILE_PATTERN):
+            (target / path).parent.mkdir(parents=True, exist_ok=True)
+            write_new_file(target / path, content)
+
+
+def _read_files(directory: Path) -> dict[Path, bytes]:
+    """Return the content of the files to back up, by relative path.
+
+    Each file is opened relative to the directory in which it was found. Otherwise the service that owns the directory
+    could swap it for a symlink to something that only root can read.
+    """
+    try:
+        return {
+            Path(parent, name).relative_to(directory): read_regular_file(Path(parent, name), directory_fd)
+            for parent, _, names, directory_fd in os.fwalk(directory)
+            for name in sorted(names)
+            if _is_included_file(Path(parent, name))
+        }
+    except FileNotFoundError:
+        return {}
+
+
+def _list_files(directory: Path) -> list[Path]:
+    return sorted(path for path in directory.rglob("*") if _is_included_file(path))
+
+
+def _is_included_file(path: Path) -> bool:
+    """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
+    parent_name = path.parent.name
+    is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
+    is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
+    is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
+    # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
+    # would be reported as lost changes.
+    return (
+        path.is_file() and not is_left_out and parent_name not in {journal_copy.JOURNAL_DIRECTORY, full_files.DIRECTORY}
+    )

@@ -1,0 +1,234 @@
+"""Takes a full backup whenever one is due, reads the stored ones back, and deletes those that have expired.
+
+This process never sees the content of a backup: the backup writer encrypts it (``spec/encrypted-backups.md``).
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.backup.shipping.gaps import PASS_INTERVAL_SECONDS
+from keystead.backup.shipping.shipper import (
+    JournalShipper,
+    JournalShipperDependencies,
+    describe_failure,
+    run_in_thread,
+)
+from keystead.backup.shipping.writer_client import WriterClient
+from keystead.backup.state import full_files, state_files
+from keystead.backup.state.full_files import Catalog
+from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.target.full_store import FullBackupStore
+from keystead.core import metrics
+from keystead.core.backoff import Backoff
+from keystead.core.backup import catalog as backup_catalog
+from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
+from keystead.core.backup.segments import SegmentChain, derive_stream_id
+from keystead.errors import ChangesStopped, FormatError, KeysteadError, PeerUnavailable
+from keystead.persistence import backups
+from keystead.persistence.lost_changes import summarize_losses
+
+T = TypeVar("T")
+
+POLL_INTERVAL_SECONDS: Final = 0.5
+EXISTENCE_CHECK_INTERVAL_SECONDS: Final = 10.0
+_FIRST_RETRY_SECONDS: Final = 5.0
+_MAX_RETRY_SECONDS: Final = 3600.0
+_BACKUP_ID_BYTES: Final = 16
+
+
+class FullBackups:
+    """The automatic full backups of one host, which are off until ``keystead backup setup`` writes a policy."""
+
+    def __init__(
+        self,
+        writer: WriterClient,
+        open_store: Callable[[BackupSettings], FullBackupStore],
+        context: JournalShipperDependencies,
+    ) -> None:
+        self._writer = writer
+        self._open_store = open_store
+        self._context = context
+        self._catalog: Catalog | None = None
+        self._checked_chain: SegmentChain | None = None
+        self._reset_schedule()
+
+    def _reset_schedule(self) -> None:
+        self._next_check = self._next_existence_check = self._next_attempt = self._context.clock.monotonic()
+        self._retries = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS)
+
+    def collect_samples(self) -> Iterator[metrics.Sample]:
+        """Yield the metrics; there are none while automatic backups are off."""
+        if self._catalog is not None:
+            is_unusable = any(not entry.is_usable for entry in self._catalog.entries[-1:])
+            yield metrics.FULL_BACKUP_FAILING_METRIC.sample(is_unusable or bool(self._catalog.failure))
+
+    async def run(self, get_shipper: Callable[[], JournalShipper | None]) -> None:
+        """Run until cancelled. ``get_shipper`` returns the continuous backup while that works."""
+        self._catalog = previous_policy = None
+        while True:
+            policy = self._read(full_files.POLICY_FILE, BackupPolicy)
+            if policy != previous_policy:
+                self._reset_schedule()
+                previous_policy = policy
+            shipper = get_shipper()
+            if policy is not None and shipper is not None and self._context.clock.monotonic() >= self._next_attempt:
+                try:
+                    await self.run_round(shipper, policy)
+                except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
+                    await self._report_failure(shipper, policy, describe_failure(error))
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    async def run_round(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
+        """Do whatever is due; raises KeysteadError or OSError."""
+        if shipper.is_behind:
+            return  # the recipients, the choice of root secrets or the retention may be outdated
+        # A new chain can mean that the target has lost segments, and then it may have lost full backups too.
+        chain = shipper.chain
+        is_check_due = chain != self._checked_chain or self._context.clock.monotonic() >= self._next_check
+        if (is_check_due or await self._is_newest_backup_gone(shipper)) and not shipper.was_rolled_back:
+            await self._read_back(shipper)
+            self._checked_chain = chain
+            await self._delete_expired(shipper, policy)
+            self._next_check = self._context.clock.monotonic() + PASS_INTERVAL_SECONDS
+        reason = await self._explain_why_due(shipper, policy)
+        if not reason:
+            await self._save(replace(self._get_catalog(shipper), failure="", failed_order=""))
+            return
+        try:
+            is_taken = await self._take_backup(shipper, policy)
+        finally:
+            self._writer.remove_leftovers([entry.id for entry in self._get_catalog(shipper).entries])
+        if not is_taken:
+            return
+        await self._delete_expired(shipper, policy)
+        await shipper.check_if_full_backup_is_needed()
+        is_resolved = await self._explain_why_due(shipper, policy) != reason
+        if is_resolved and self._get_catalog(shipper).entries[-1].is_usable:
+            self._retries.reset()
+        else:  # without a pause, a lasting fault would fill the target
+            self._pause()
+
+    async def _is_newest_backup_gone(self, shipper: JournalShipper) -> bool:
+        """Look for the file much more often than it is read back. Without it, no segment can be restored."""
+        entries = self._get_catalog(shipper).entries
+        now = self._context.clock.monotonic()
+        if not entries or entries[-1].is_damaged or now < self._next_existence_check:
+            return False
+        self._next_existence_check = now + EXISTENCE_CHECK_INTERVAL_SECONDS
+        with suppress(KeysteadError, OSError):  # an unreachable target does not mean that a backup is lost
+            return not await run_in_thread(self._open_store(shipper.settings).exists, entries[-1])
+        return False
+
+    async def _explain_why_due(self, shipper: JournalShipper, policy: BackupPolicy) -> str:
+        last = next(reversed(self._get_catalog(shipper).entries), None)
+        if policy.order and (last is None or last.order != policy.order):
+            return "an operator has asked for one"
+        # A backup of a host that has gone back in time would hide the newer data from a restore.
+        if shipper.was_rolled_back:
+            return ""
+        if shipper.needs_full_backup:
+            await shipper.check_if_full_backup_is_needed()  # the flag may be older than the last backup
+        if shipper.needs_full_backup:
+            return "the continuous backup needs one"
+        if last is not None and last.stream_id != derive_stream_id(shipper.settings.stream_key):
+            last = None
+        version = shipper.files.read_domain_state().version
+        return backup_catalog.explain_why_due(last, policy, version, self._context.clock.now())
+
+    async def _take_backup(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
+        """Take and store a backup; return False if a change of the domain has interrupted it."""
+        if await summarize_losses(self._context.database) is not None:
+            raise ChangesStopped("committed changes are missing from the database: run keystead repository losses")
+        catalog = self._get_catalog(shipper)
+        self._writer.remove_leftovers([entry.id for entry in catalog.entries])
+        store = self._open_store(shipper.settings)
+        # Read this first, so that the copy contains everything that was shipped before this point.
+        start = shipper.starting_point
+        stream_id = derive_stream_id(start.stream_key)
+        name = await run_in_thread(store.choose_name, stream_id, start.segment.number, catalog.entries)
+        backup_id = self._context.randomness.generate_bytes(_BACKUP_ID_BYTES).hex()
+        request = full_files.WriterRequest(name, self._context.clock.now(), shipper.files.hash_domain_files(), start)
+        report = await self._writer.write_backup(backup_id, request)
+        if report.failure:
+            raise PeerUnavailable(report.failure)
+        if report.entry is None:
+            return False
+        is_on_host = await run_in_thread(shipper.files.is_on_same_file_system, shipper.settings.target)
+        entry = replace(report.entry, order=policy.order, is_on_host=is_on_host)
+        await run_in_thread(store.upload, entry, self._writer.locate_ciphertext(backup_id))
+        last = next(reversed(catalog.entries), None)
+        is_ordered = policy.order != ("" if last is None else last.order)
+        await self._record(entry, report.record, permits_drop=is_ordered or not is_on_host)
+        await self._save(replace(catalog, entries=(*catalog.entries, entry), failure="", failed_order=""))
+        return True
+
+    async def _record(
+        self, entry: BackupEntry, record: state_files.FullBackupRecord | None, *, permits_drop: bool
+    ) -> None:
+        if entry.proof is Proof.FAILED:
+            self._context.report("full_backup_failed", reason=entry.problem)
+        else:
+            await backups.record_encrypted_backup(self._context.database, entry, permits_drop=permits_drop)
+        content = msgspec.json.encode(record)
+        await asyncio.to_thread(self._context.disk.write, state_files.LAST_FULL_BACKUP_FILE, content)
+
+    async def _read_back(self, shipper: JournalShipper) -> None:
+        """Compare the newest backup with its digest, and check that the others still exist."""
+        catalog = self._get_catalog(shipper)
+        store = self._open_store(shipper.settings)
+        entries = []
+        for entry in catalog.entries:
+            is_newest = entry is catalog.entries[-1]
+            is_found = await run_in_thread(store.is_intact if is_newest else store.exists, entry)
+            if not is_found and not entry.is_damaged:
+                self._context.report("full_backup_lost", file=f"{entry.stream_id}/{entry.name}")
+            entries.append(replace(entry, is_damaged=not is_found or (entry.is_damaged and not is_newest)))
+        await self._save(replace(catalog, entries=tuple(entries)))
+
+    async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
+        catalog = replace(self._get_catalog(shipper), retention_failure="")
+        store = self._open_store(shipper.settings)
+        for expired in backup_catalog.select_expired(catalog.entries, policy, self._context.clock.now()):
+            retained = tuple(entry for entry in catalog.entries if entry != expired)
+            try:
+                with suppress(FileNotFoundError):  # the directory of an earlier stream is gone
+                    await run_in_thread(store.delete, expired, retained)
+            except (KeysteadError, OSError) as error:
+                catalog = replace(catalog, retention_failure=describe_failure(error))
+                if await run_in_thread(store.exists, expired):
+                    continue
+            catalog = replace(catalog, entries=retained)
+        await self._save(catalog)
+
+    async def _report_failure(self, shipper: JournalShipper, policy: BackupPolicy, reason: str) -> None:
+        self._context.report("full_backup_failed", reason=reason)
+        self._pause()
+        with suppress(OSError):  # the log and the metrics report the failure too
+            await self._save(replace(self._get_catalog(shipper), failure=reason, failed_order=policy.order))
+
+    def _pause(self) -> None:
+        self._next_attempt = self._context.clock.monotonic() + self._retries.next_delay()
+
+    def _get_catalog(self, shipper: JournalShipper) -> Catalog:
+        if self._catalog is None:
+            stored = self._read(full_files.CATALOG_FILE, Catalog)
+            if stored is None or not stored.belongs_to(self._context.origin, shipper.settings.target):
+                stored = Catalog(self._context.origin, shipper.settings.target)
+            self._catalog = stored
+        return self._catalog
+
+    async def _save(self, catalog: Catalog) -> None:
+        if catalog != self._catalog:
+            self._catalog = catalog
+            await asyncio.to_thread(self._writer.disk.write, full_files.CATALOG_FILE, msgspec.json.encode(catalog))
+
+    def _read(self, name: str, kind: type[T]) -> T | None:
+        """Return a file's content; None if it is missing or damaged, which ``keystead status`` reports."""
+        with suppress(FormatError, OSError):
+            return state_files.decode_state_file(name, self._writer.disk.read(name) or b"", kind)
+        return None

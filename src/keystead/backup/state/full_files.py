@@ -1,0 +1,68 @@
+"""The files with which commands, the coordinator and the backup writer cooperate on full backups.
+
+They are in a subdirectory of the coordinator's directory (``spec/encrypted-backups.md``, section 3).
+"""
+
+import re
+from typing import Annotated, Final
+
+import msgspec
+
+from keystead.backup.state.origin import Origin
+from keystead.backup.state.state_files import FullBackupRecord, RestoreStartingPoint
+from keystead.core.backup.catalog import BackupEntry
+
+DIRECTORY: Final = "full-backups"
+POLICY_FILE: Final = "policy"
+CATALOG_FILE: Final = "catalog"
+REQUEST_SUFFIX: Final = ".request"
+"""This and the following suffixes are appended to the ID of a backup."""
+DATABASE_SUFFIX: Final = ".sqlite"
+CIPHERTEXT_SUFFIX: Final = ".age"
+REPORT_SUFFIX: Final = ".report"
+CLOSED_KEYS_SUFFIX: Final = ".closed"
+
+NAME_PREFIX: Final = "full-"
+NAME_PATTERN: Final = re.compile(r"full-[0-9]{16}-[0-9]{6}\.age")
+
+
+class WriterRequest(msgspec.Struct, frozen=True):
+    """Asks the backup writer to complete the copy of the database that is next to this file."""
+
+    name: Annotated[str, msgspec.Meta(pattern=rf"^{NAME_PATTERN.pattern}\Z")]
+    taken: int
+    domain_digest: bytes
+    """Identifies the domain's documents as they were before the database was copied."""
+    start: RestoreStartingPoint
+
+
+class WriterReport(msgspec.Struct, frozen=True):
+    """The backup that the writer has left, or else the reason why there is none."""
+
+    entry: BackupEntry | None = None
+    record: FullBackupRecord | None = None
+    failure: str = ""
+    """Empty if the domain changed in the meantime, so that the backup must only be started again."""
+
+
+class Catalog(msgspec.Struct, frozen=True):
+    """The backups that one data directory has stored in one target, oldest first."""
+
+    origin: Origin
+    target: str
+    entries: tuple[BackupEntry, ...] = ()
+    failure: str = ""
+    """Why the last attempt to take or read a backup failed."""
+    failed_order: str = ""
+    """The order that was in force during that attempt."""
+    retention_failure: str = ""
+    """Why expired files could not be deleted, as in an append-only target."""
+
+    def belongs_to(self, origin: Origin, target: str) -> bool:
+        """Whether the catalog is for this data directory and target. A copy must not delete the original's files."""
+        return self.origin.is_same_place(origin) and self.target == target
+
+
+def format_backup_name(segment_number: int, counter: int) -> str:
+    """Return the name in the target of a backup that follows this segment."""
+    return f"{NAME_PREFIX}{segment_number:016}-{counter:06}{CIPHERTEXT_SUFFIX}"

@@ -1,0 +1,64 @@
+"""Stores encrypted full backups in the target, reads them back, and deletes expired files."""
+
+import hashlib
+from collections.abc import Callable, Sequence
+from itertools import count
+from pathlib import Path
+
+from keystead.backup.state import full_files
+from keystead.backup.target.targets import BackupTarget, parse_segment_number
+from keystead.core.backup.catalog import BackupEntry
+from keystead.errors import PeerUnavailable
+
+
+class FullBackupStore:
+    """The full backups of this host in one target. All methods block, and raise OSError or PeerUnavailable."""
+
+    def __init__(self, open_stream: Callable[[str], BackupTarget]) -> None:
+        """``open_stream`` returns the directory with a stream's ID."""
+        self._open_stream = open_stream
+
+    def choose_name(self, stream_id: str, segment_number: int, entries: Sequence[BackupEntry]) -> str:
+        """Return an unused name that sorts after those of the earlier backups."""
+        target = self._open_stream(stream_id)
+        place = (stream_id, segment_number)
+        last = max((entry.name for entry in entries if (entry.stream_id, entry.segment_number) == place), default="")
+        names = (full_files.format_backup_name(segment_number, counter) for counter in count(1))
+        return next(name for name in names if name > last and not target.exists(name))
+
+    def upload(self, entry: BackupEntry, ciphertext: Path) -> None:
+        """Store a backup, and read it back."""
+        with ciphertext.open("rb") as file:
+            self._open_stream(entry.stream_id).upload(entry.name, file)
+        if not self.is_intact(entry):
+            raise PeerUnavailable(f"the target accepted {entry.name}, but does not return the same bytes")
+
+    def exists(self, entry: BackupEntry) -> bool:
+        """Whether the target has a file with the name of this backup."""
+        try:
+            return self._open_stream(entry.stream_id).exists(entry.name)
+        except FileNotFoundError:
+            return False
+
+    def is_intact(self, entry: BackupEntry) -> bool:
+        """Whether the target returns exactly the bytes that were tested."""
+        if not self.exists(entry):
+            return False
+        digest = hashlib.sha256()
+        size = 0
+        for piece in self._open_stream(entry.stream_id).download(entry.name):
+            digest.update(piece)
+            size += len(piece)
+            if size > entry.size:
+                break
+        return digest.hexdigest() == entry.sha256
+
+    def delete(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> None:
+        """Delete a backup, and the segments of its stream that no retained backup needs."""
+        target = self._open_stream(expired.stream_id)
+        needed = [entry.segment_number for entry in retained if entry.stream_id == expired.stream_id]
+        target.remove(expired.name)
+        for name in target.list_names(""):
+            number = parse_segment_number(name)
+            if number is not None and (not needed or number < min(needed)):
+                target.remove(name)

@@ -1,0 +1,1 @@
+"""The formats of backups, and the decisions about them."""
