@@ -30,7 +30,15 @@ OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
 OPERATIONS_NAMING_MODULES = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
 """Keystead operations whose responses name the security modules, which are replaced in a recovery."""
 CORRECTED_VALUES = [("PermissionsBoundaryPolicy", "Policy")]  # recorded and current; the upgrade guide lists each
-COMPARED_HEADER_PREFIXES = ("access-control-", "cache-control", "content-", "etag", "last-modified", "x-amz-")
+COMPARED_HEADER_PREFIXES = (
+    "access-control-",
+    "cache-control",
+    "content-",
+    "etag",
+    "expires",
+    "last-modified",
+    "x-amz-",
+)
 
 Recorded = Mapping[str, Any]
 OperationCaller = Callable[..., dict[str, Any]]
@@ -48,8 +56,9 @@ class ReleasedInstallation:
         self.release = archive.parent
         self.folder = folder
         self.data = folder / "data"
-        for settings in self.data.glob("coordinator/*.settings"):
-            settings.write_text(settings.read_text().replace(FOLDER_PLACEHOLDER, str(folder)))
+        for pattern in ("continuous-backup.*", "full-backups/catalog"):
+            for file in (self.data / "coordinator").glob(pattern):
+                file.write_bytes(file.read_bytes().replace(FOLDER_PLACEHOLDER.encode(), bytes(folder)))
         then = json.loads((folder / "expected.json").read_text().replace(FOLDER_PLACEHOLDER, str(folder)))
         self.then: dict[str, Any] = convert_first_release_record(then) if "regions" in then else then
 
@@ -358,6 +367,14 @@ def assert_files_are_decrypted(released: ReleasedInstallation, service: Service)
         assert sha256(output.read_bytes()).hexdigest() == entry["sha256"]
 
 
+def assert_signed_files_verify(released: ReleasedInstallation, service: Service) -> None:
+    """Assert that ``keystead verify`` has the same verdict on the signatures of ``keystead sign``."""
+    for entry in released.then.get("signed_files", []):
+        connection = ("--data", str(service.data)) if "--key" in entry["arguments"] else ()
+        ended = run_keystead_command("verify", *entry["arguments"], *connection)
+        assert ended.returncode in entry["ok"], ended.stderr
+
+
 def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_modules: bool = False) -> None:
     """Compare the service with what was recorded of the installation."""
 
@@ -374,6 +391,7 @@ def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_
     if not by_new_modules:
         assert_command_output_is_unchanged(released, service)
     assert_files_are_decrypted(released, service)
+    assert_signed_files_verify(released, service)
     assert_responses_are_unchanged(released, service, released.then["later"])
     call_api = released.make_caller(service, next(iter(released.then["keys"])))
     key = call_api("CreateKey")["KeyMetadata"]["KeyId"]

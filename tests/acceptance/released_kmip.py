@@ -22,7 +22,10 @@ def replay_kmip_request(service, client_directory, fields):
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.load_cert_chain(directory / "client.pem", directory / "client.key")
-    pinned = ssl.PEM_cert_to_DER_cert((directory / "ca.pem").read_text())
+    if "ciphers" in fields:
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+        context.set_ciphers(fields["ciphers"])
+    pinned = ssl.PEM_cert_to_DER_cert((directory / fields.get("pinned", "ca.pem")).read_text())
     port = tomllib.loads((service.data / "run" / "kmip.toml").read_text())["port"]
     item = make_batch_item(fields["code"], *decode_fields(bytes.fromhex(fields["payload"])))
     try:

@@ -34,8 +34,9 @@ def test_a_restored_directory_is_trusted_and_a_copy_after_one_start(tmp_path: Pa
 
 
 @pytest.mark.soak
-def test_the_directory_of_the_last_release_is_trusted(tmp_path: Path) -> None:
-    program = max((REPOSITORY / "tests" / "releases").glob("*/program.tar.xz"))
+@pytest.mark.parametrize("release", ["4", "*"], ids=["without a stamp", "last"])
+def test_the_directory_of_a_release_is_trusted(tmp_path: Path, release: str) -> None:
+    program = max((REPOSITORY / "tests" / "releases").glob(f"{release}/program.tar.xz"))
     subprocess.run(["tar", "-xf", program], check=True)
     command = [sys.executable, "-m", "keystead", "up", "--port", "0"]
     environment = {"PYTHONPATH": str(tmp_path)}

@@ -4,10 +4,11 @@ import asyncio
 import json
 import shlex
 import shutil
+import sqlite3
 import time
 import tomllib
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -46,6 +47,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 RELEASES = REPOSITORY / "tests" / "releases"
 SINGLE_HOST_ARCHIVES = ("installation", "dropped", "unfinished", "finished", "development")
 JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
+TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 SHIFTED_CLOCK_SCRIPT = """
@@ -131,7 +133,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     """With keys, users, domain documents, shredded and suspended keys, and audit trails."""
     if ON_POSTGRESQL:
         released.omit_objects()  # the installation is moved there, and its objects are not
-    is_main_archive = bool(released.then["backups"])
+    is_main_archive = bool(released.then["backups"] or released.then.get("restores"))
     if is_main_archive:  # start it as make up does; its backups are started without --dev
         released.then["options"] = ["--dev", *(option for option in released.then["options"] if option != "--identity")]
     assert_audit_trails_are_intact(released)
@@ -147,7 +149,7 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     assert_audit_trails_are_intact(released)
 
 
-@parametrize_archives(*sorted(RELEASES.glob("*/installation.tar.xz")), soak=("4-installation",))
+@parametrize_archives(*sorted(set(RELEASES.glob("*/installation.tar.xz")) - {TARGET_ARCHIVE}), soak=("4-installation",))
 def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     """The backups of all regions together restore the whole installation."""
     released.omit_objects()
@@ -180,6 +182,32 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         assert_complete(released, service)
 
 
+@parametrize_archives(TARGET_ARCHIVE)
+@pytest.mark.parametrize(
+    "source",
+    ["newest", pytest.param("predecessor", marks=pytest.mark.soak), pytest.param("job", marks=pytest.mark.soak)],
+)
+def test_a_released_encrypted_backup_is_restored(released: ReleasedInstallation, source: str) -> None:
+    shutil.rmtree(released.data)
+    released.then |= released.then["restores"][source]
+    expect_only_keys_and_identities(released)
+    data = released.folder / "restored"
+    report = json.loads(run_successfully("restore", *released.then["arguments"], "--data", data, "--json"))
+    assert list(find_differences(released.then["report"], report)) == []
+    with run_service(released, data) as service:
+        retry_until_success(lambda: assert_responses_are_unchanged(released, service, released.then["calls"]))
+        assert_complete(released, service)
+
+
+@parametrize_archives(TARGET_ARCHIVE, soak=("5-installation",))
+@only_sqlite("the target belongs to the installation on SQLite")
+def test_released_automatic_backups_go_on_without_a_new_setup(released: ReleasedInstallation) -> None:
+    expect_only_keys_and_identities(released)
+    with run_service(released):
+        run_successfully("backup", "now", "--data", released.data)
+        run_successfully("backup", "drill", "--recovery-key", released.folder / "third.key", "--data", released.data)
+
+
 def assert_rotation_is_installed(released: ReleasedInstallation, service: Service) -> None:
     """Restored modules start before the rotation. Once they have caught up, the services need new sessions."""
     status = asyncio.run(fetch_status(UnixNetwork(), service.coordinator))
@@ -192,7 +220,7 @@ def expect_only_keys_and_identities(released: ReleasedInstallation) -> None:
     """Start fewer services and commands. The test of the data directory covers the rest."""
     released.omit_objects()
     released.omit_usage()
-    released.then |= {"options": [*IDENTITY_OPTIONS, *KMIP_OPTIONS], "files": [], "commands": []}
+    released.then |= {"options": [*IDENTITY_OPTIONS, *KMIP_OPTIONS], "files": [], "signed_files": [], "commands": []}
 
 
 def assert_lost_changes_are_recovered(released: ReleasedInstallation) -> None:
@@ -209,8 +237,15 @@ def assert_lost_changes_are_recovered(released: ReleasedInstallation) -> None:
         assert_complete(released, service)
 
 
-@parametrize_archives(JOURNAL_ARCHIVE)
-@pytest.mark.parametrize("database", ["earlier.sqlite", pytest.param("lost.sqlite", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("released", "database"),
+    [
+        pytest.param(JOURNAL_ARCHIVE, "earlier.sqlite", id="4-earlier"),
+        pytest.param(JOURNAL_ARCHIVE, "lost.sqlite", id="4-lost", marks=pytest.mark.soak),
+        pytest.param(TARGET_ARCHIVE, "earlier.sqlite", id="5-earlier", marks=pytest.mark.soak),
+    ],
+    indirect=["released"],
+)
 @only_sqlite("the release has another archive for PostgreSQL")
 def test_lost_changes_are_recovered_from_a_released_journal(released: ReleasedInstallation, database: str) -> None:
     """They are only in the coordinator's copy of the journal, or only in the database's list of lost changes."""
@@ -222,7 +257,26 @@ def test_lost_changes_are_recovered_from_a_released_journal(released: ReleasedIn
     assert_lost_changes_are_recovered(released)
 
 
-@parametrize_archives(RELEASES / "3" / "installation.tar.xz", JOURNAL_ARCHIVE, soak=("4-installation",))
+@parametrize_archives(TARGET_ARCHIVE, soak=("5-installation",))
+@only_sqlite("the release's data is in SQLite")
+def test_a_released_index_detects_a_rolled_back_key(released: ReleasedInstallation) -> None:
+    expect_only_keys_and_identities(released)
+    key_id = released.then["rolled_back_key"]
+    with closing(sqlite3.connect(released.data / "repository.sqlite", isolation_level=None)) as database:
+        database.execute("DELETE FROM keys WHERE key_id = ?", [key_id])
+        database.execute("DELETE FROM journal WHERE position NOT IN (SELECT max(position) FROM journal)")
+
+    def assert_key_is_reported() -> None:
+        losses = run_keystead_command("repository", "losses", "--json", "--data", str(released.data))
+        assert json.loads(losses.stdout)["rolled_back_keys"] == [key_id]
+
+    with run_service(released):
+        retry_until_success(assert_key_is_reported)
+
+
+@parametrize_archives(
+    RELEASES / "3" / "installation.tar.xz", JOURNAL_ARCHIVE, TARGET_ARCHIVE, soak=("4-installation", "5-installation")
+)
 def test_released_temporary_credentials_keep_their_state(
     released: ReleasedInstallation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
