@@ -145,4 +145,4 @@ nodeSelector: {}
 tolerations: []
 
 # Do not set this. It tells the templates whether "helm upgrade --reuse-values" has kept the defaults of an earlier chart.
-valuesVersion: 0.5.0
+valuesVersion: 0.6.0

@@ -15,10 +15,21 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 @pytest.mark.parametrize(
     ("revision", "level"),
-    [("0001", 1), ("0006", 1), ("0007", 2), ("0008", 2), ("0009", 3), ("0010", 4), ("0011", 4), ("0012", 5)],
+    [
+        ("0001", 1),
+        ("0006", 1),
+        ("0007", 2),
+        ("0008", 2),
+        ("0009", 3),
+        ("0010", 4),
+        ("0011", 4),
+        ("0012", 5),
+        ("0014", 5),
+        ("0015", 6),
+    ],
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """Version 0.1.0 knows the revisions up to 0006, 0.2.0 up to 0008, 0.3.0 up to 0009, and 0.4.0 up to 0011."""
+    """The last revisions that versions 0.1.0 to 0.5.0 know are 0006, 0008, 0009, 0011 and 0014."""
     assert get_level_of_schema_revision(revision) == level
 
 
