@@ -53,6 +53,8 @@ PRAGMA cache_size = -65536;  -- KiB
 """
 _OPTIMIZE_FOR_FULL_SCAN_SQL: Final = "SET LOCAL cursor_tuple_fraction = 1"
 """Without this setting, PostgreSQL optimizes a cursor for its first rows, and reads every row through an index."""
+_ALLOW_PAUSES_SQL: Final = "SET LOCAL idle_in_transaction_session_timeout = '10min'"
+"""A copy waits for the local disk between statements. Unlike other transactions, it blocks no request meanwhile."""
 _ADVANCE_JOURNAL_ID_SEQUENCE_SQL: Final = """
 SELECT setval(pg_get_serial_sequence('journal_pending', 'id'), coalesce(max(id), 0) + 1, false) FROM journal_pending
 """
@@ -109,6 +111,7 @@ async def _open_snapshot_transaction(url: str) -> AsyncIterator[postgresql.Conne
     connection = await postgresql.connect(url)
     try:
         async with connection.transaction(isolation="repeatable_read"):
+            await connection.execute(_ALLOW_PAUSES_SQL)
             yield connection
     except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:
         raise postgresql.to_unavailable_error(error) from None

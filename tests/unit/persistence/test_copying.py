@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.keys.record import KeyTransaction
 from keystead.identifiers import KeyId
-from keystead.persistence import copying
+from keystead.persistence import copying, postgresql
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
@@ -45,3 +45,19 @@ def test_a_copy_is_written_sequentially(
 
     assert asyncio.run(copied()) == [(key, make_new_key_change(key).head) for key in ids]
     assert written == ids
+
+
+@pytest.mark.slow
+def test_a_copy_outlasts_a_pause_that_ends_other_transactions(server: PostgresqlServer) -> None:
+    url = server.format_url(server.create_database())
+
+    async def query_after_pause() -> int:
+        async with vars(copying)["_open_snapshot_transaction"](url) as snapshot:
+            ended = asyncio.Event()
+            other = await postgresql.connect(url)
+            other.add_termination_listener(lambda _: ended.set())
+            await other.execute("BEGIN")
+            await ended.wait()
+            return await snapshot.fetchval("SELECT 1")
+
+    assert asyncio.run(query_after_pause()) == 1
