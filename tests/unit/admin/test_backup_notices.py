@@ -153,6 +153,17 @@ def test_a_notice_under_another_key_is_ignored(host, snapshot):
     assert not host.shipper.was_rolled_back
 
 
+def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(host, capsys):
+    publish_data_format_level(host.documents, 5)
+    shutil.rmtree(host.target)
+    notices.record_choices(host.data, None, host.settings, BackupChoices(str(host.target)))
+    assert capsys.readouterr().err == ""
+    notices.record_choices(host.data, host.settings, host.settings, BackupChoices(str(host.target), ("new",)))
+    message = capsys.readouterr().err
+    assert "old settings" in message
+    assert "delete" not in message
+
+
 def test_no_notice_is_written_before_the_upgrade_is_finished(host):
     replace_key(host)
     assert not list(host.target.glob("*/settings-*"))

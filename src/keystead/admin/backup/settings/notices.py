@@ -123,10 +123,11 @@ def record_choices(data: Path, former: BackupSettings | None, settings: BackupSe
         try:
             _publish(data, sealed_notice, credentials.get(target))
         except (OSError, OperatorError, PeerUnavailable) as error:
-            if target in credentials:  # earlier targets are expected to disappear
+            # Earlier targets are expected to disappear, and a first setup has no old settings.
+            if target in credentials and (former is not None or revision):
                 print_message(
                     f"cannot record this change in {target}: {error}",
-                    "a host that is reverted to an earlier snapshot may use the old settings: delete those snapshots",
+                    "if you revert this host to an earlier snapshot, it may use the old settings: then repeat this",
                 )
 
 
