@@ -17,16 +17,17 @@ from typing import Any, NamedTuple
 import pytest
 
 from keystead.admin.backup import progress
+from keystead.admin.backup.bucket_advice import suggest_removing_delete_markers
 from keystead.admin.backup.proof import prove_backup
 from keystead.admin.backup.restore import from_target
 from keystead.admin.backup.settings.continuous import read_s3_settings
-from keystead.backup.target import s3
 from keystead.backup.target.locations import open_target
 from keystead.cli.app import run_cli
 from keystead.core.backup.catalog import Proof
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
+from keystead.transport import s3
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import (
@@ -627,3 +628,27 @@ def test_a_large_backup_is_uploaded_in_parts(tmp_path: Path, bucket: ObjectStore
         target.upload("large", io.BytesIO(content[::-1]))
     assert b"".join(target.download("large")) == content
     assert not bucket.client.list_multipart_uploads(Bucket="backups").get("Uploads")
+
+
+@pytest.mark.soak
+def test_a_versioned_bucket_keeps_deleted_backups(host: Service, tmp_path: Path, bucket: ObjectStore) -> None:  # noqa: F811
+    bucket.client.put_bucket_versioning(Bucket="backups", VersioningConfiguration={"Status": "Enabled"})
+    target = ("s3://backups/a", "--s3-settings", tmp_path / "s3.toml", "--recovery-key", tmp_path / "recovery.key")
+    run("backup", "setup", "--to", *target, "--data", host.data)
+    wait_until(lambda: any("has versioning" in text for text in read_status_json(host.data)["warnings"]))
+    assert "has versioning" in run_keystead_command("backup", "list", "--data", str(host.data)).stderr
+    host.stop()
+    for entry in bucket.client.list_objects_v2(Bucket="backups")["Contents"]:
+        bucket.client.delete_object(Bucket="backups", Key=entry["Key"])
+    restore = ("restore", "--from", *target, "--data", tmp_path / "new")
+    settings = read_s3_settings(tmp_path / "s3.toml")
+    message = suggest_removing_delete_markers("s3://backups/a", settings)
+    assert "delete markers hide" in message
+    administrator = {
+        "PATH": str(Path(sys.executable).parent),
+        "AWS_ACCESS_KEY_ID": settings.access_key_id,
+        "AWS_SECRET_ACCESS_KEY": settings.secret_access_key,
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }
+    subprocess.run(["/bin/sh", "-c", re.search("aws s3api.*", message)[0]], env=administrator, check=True)
+    run(*restore)

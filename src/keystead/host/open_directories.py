@@ -99,8 +99,10 @@ def _copy_into_directory(directory: int, source: Path, name: str) -> None:
         os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
     ):
         shutil.copyfileobj(reading, writing)
-        os.fchown(writing.fileno(), status.st_uid, status.st_gid)
-        os.fchmod(writing.fileno(), stat.S_IMODE(status.st_mode))
+        # A private file needs neither call, and may be a backup for a share that refuses them.
+        if (status.st_uid, stat.S_IMODE(status.st_mode)) != (os.geteuid(), 0o600):
+            os.fchown(writing.fileno(), status.st_uid, status.st_gid)
+            os.fchmod(writing.fileno(), stat.S_IMODE(status.st_mode))
         writing.flush()
         os.fsync(writing.fileno())
     os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)

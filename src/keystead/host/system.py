@@ -116,7 +116,8 @@ class HostDisk:
         with suppress(FileNotFoundError):
             path.unlink()  # left by a killed process, or placed by another user
         with os.fdopen(os.open(path, EXCLUSIVE_CREATE_FLAGS, _FILE_MODE), "wb") as file:
-            os.fchmod(file.fileno(), self._mode)
+            if self._mode != _FILE_MODE:  # an archive may be on a share that refuses chmod
+                os.fchmod(file.fileno(), self._mode)
             for start in range(0, len(content) or 1, _MAX_UNSYNCED_BYTES):
                 file.write(memoryview(content)[start : start + _MAX_UNSYNCED_BYTES])
                 file.flush()

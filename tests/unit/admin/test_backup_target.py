@@ -213,7 +213,7 @@ def test_a_copy_is_refused_the_target_once_the_original_has_gone_on(host, kind, 
 
 def test_a_directory_without_unnamed_files_works_too(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY)  # as a kernel reads the flag if it does not know it
-    target = DirectoryTarget(tmp_path, HostDisk)
+    target = DirectoryTarget(tmp_path)
     target.create("small", b"1")
     target.upload("large", io.BytesIO(b"2"))
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"small": b"1", "large": b"2"}
@@ -305,7 +305,7 @@ def test_the_latest_users_without_a_generation_are_restored_after_the_clock_was_
 
 
 class LimitedBucket(BaseHTTPRequestHandler):
-    """Serves a host's segments. It can throttle each download three times, and lacks conditional writes."""
+    """Serves a host's segments. It can throttle each download three times, and denies uploads."""
 
     def do_GET(self):
         segments = {path.name: path for path in self.server.host.list_segments()}
@@ -319,8 +319,11 @@ class LimitedBucket(BaseHTTPRequestHandler):
         else:
             self.respond(200, segments[self.path.rpartition("/")[2]].read_bytes())
 
+    def do_HEAD(self):
+        self.respond(404, b"")
+
     def do_PUT(self):
-        self.respond(501, b"<Error><Code>NotImplemented</Code></Error>")
+        self.respond(403, b"<Error><Code>AccessDenied</Code></Error>")
 
     def respond(self, status, body):
         self.send_response_only(status)
@@ -361,7 +364,7 @@ def test_an_unsuitable_target_is_explained_and_the_working_one_stays(host, bucke
     monkeypatch.setattr(continuous, "_wait_for_first_segment", run_first_round)
     status = run_cli(["backup", "continuous", "--data", str(host.data), "--to", *bucket.arguments])
     assert status == ExitStatus.UNREACHABLE
-    assert "If-None-Match" in capsys.readouterr().err
+    assert "AccessDenied" in capsys.readouterr().err
     assert (read_settings(host), read_failure_reason(host.data)) == (host.settings, None)
     host.create("b")
     run_coordinator(host, lambda: not (host.data / "coordinator" / state_files.FAILURE_FILE).exists())

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from keystead.admin.provision import systemd_units
@@ -29,9 +30,10 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
         user, group = production.read_unix_accounts(root).look_up_ids(archiver.user, archiver.group)
         # Another user who controls the path could have root hand over any empty directory.
         if not safe_paths.resolve_safely(directory.parent).risk and not directory.is_symlink():
-            directory.mkdir(mode=0o750, exist_ok=True)
-            if directory.stat().st_uid == 0 and {entry.name for entry in directory.iterdir()} <= {"lost+found"}:
-                os.chown(directory, user, group)
+            with suppress(PermissionError):  # a share may refuse both steps; the message below says what to do
+                directory.mkdir(mode=0o750, exist_ok=True)
+                if directory.stat().st_uid == 0 and {entry.name for entry in directory.iterdir()} <= {"lost+found"}:
+                    os.chown(directory, user, group)
         if not directory.is_dir() or directory.stat().st_uid != user:
             print_message(f"the audit trails stay on this disk unless {archiver.user} can write to {directory}")
         elif directory.stat().st_dev == prepend_root_directory(root, production.STATE_DIRECTORY).stat().st_dev:

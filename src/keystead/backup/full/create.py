@@ -5,8 +5,9 @@ import errno
 import os
 import shutil
 import sqlite3
+import stat
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 from typing import Final
@@ -49,6 +50,7 @@ from keystead.host.safe_paths import (
     resolve_safely,
     write_new_file,
 )
+from keystead.host.terminal import print_message
 from keystead.identifiers import DomainId
 from keystead.persistence import backups, domain_directory, journal_copy, rewrapping, sqlite
 from keystead.persistence.database import Statement, Transaction
@@ -68,6 +70,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         str(OBJECT_STORE_DIRECTORY),
         production.KEY_REPOSITORY_DIRECTORY.name,
         "lock",
+        "lost+found",
         ".gitignore",
         WRITER_DIRECTORY.name,
     }
@@ -104,6 +107,11 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
             _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
             move_file_into_directory(directory_fd, backup, target.name)
             os.fsync(directory_fd)
+            if _is_readable_by_others(os.lstat(target.name, dir_fd=directory_fd)):
+                print_message(
+                    f"warning: the file system lets other users read {target}, which is not encrypted",
+                    "move the file, or restrict the mount, for example with file_mode=0600",
+                )
     except OSError as error:
         raise OperatorError(
             f"cannot write {target}: {error.strerror}",
@@ -136,9 +144,23 @@ def record_backup(data: Path, manifest: Manifest, proof: Proof | None = None) ->
 def _choose_staging_location(directory: Path) -> Path:
     """Return the directory in which to assemble a backup.
 
-    This is the target directory, or the system's temporary directory if other users can write to the target.
+    This is the target directory, or the system's temporary directory if other users can write to the target, or
+    if it is a share that chooses the owner or mode of new files.
     """
-    return resolve_private_directory(Path(gettempdir()) if resolve_safely(directory).risk else directory)
+    if resolve_safely(directory).risk or not _can_hold_private_files(directory):
+        directory = Path(gettempdir())
+    return resolve_private_directory(directory)
+
+
+def _can_hold_private_files(directory: Path) -> bool:
+    with suppress(OSError), TemporaryDirectory(prefix=".keystead-", dir=directory) as probe:
+        status = Path(probe).stat()
+        return status.st_uid == os.geteuid() and not _is_readable_by_others(status)
+    return True  # the backup itself then reports why it cannot write there
+
+
+def _is_readable_by_others(status: os.stat_result) -> bool:
+    return bool(status.st_mode & (stat.S_IRGRP | stat.S_IROTH))
 
 
 def _require_local_modules(data: Path) -> None:

@@ -22,7 +22,7 @@ from keystead.backup.shipping.writer_client import WriterClient
 from keystead.backup.state import full_files, state_files
 from keystead.backup.state.full_files import Catalog
 from keystead.backup.state.state_files import BackupSettings
-from keystead.backup.target.full_store import FullBackupStore
+from keystead.backup.target.full_store import VERSIONING_REASON, FullBackupStore
 from keystead.core import metrics
 from keystead.core.backoff import Backoff
 from keystead.core.backup import catalog as backup_catalog
@@ -193,6 +193,10 @@ class FullBackups:
     async def _delete_expired(self, shipper: JournalShipper, policy: BackupPolicy) -> None:
         catalog = replace(self._get_catalog(shipper), retention_failure="")
         store = self._open_store(shipper.settings)
+        with suppress(KeysteadError, OSError):  # the backup may be lost, and must then still be replaced
+            for newest in catalog.entries[-1:]:
+                if await run_in_thread(store.keeps_deleted_versions, newest):
+                    catalog = replace(catalog, retention_failure=VERSIONING_REASON)
         for expired in backup_catalog.select_expired(catalog.entries, policy, self._context.clock.now()):
             retained = tuple(entry for entry in catalog.entries if entry != expired)
             try:

@@ -5,7 +5,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from functools import cache, partial
+from functools import partial
 from typing import Final, TypeVar
 
 import msgspec
@@ -80,7 +80,7 @@ class JournalShipper:
         self._report = context.report
         self._journal = SqlJournal(context.database)
         self._reporter = f"the backup target of {context.host}"
-        self._notices = NoticeKeeper(settings.place, cache(partial(context.open_stream, settings)), context.disk)
+        self._notices = NoticeKeeper(settings.place, partial(context.open_stream, settings), context.disk)
         stream_id = derive_stream_id(settings.stream_key)
         self._progress = BackupProgress(stream_id, NULL_SEGMENT_REFERENCE, settings.written, settings.written)
         stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)

@@ -4,11 +4,14 @@ import hashlib
 from collections.abc import Callable, Sequence
 from itertools import count
 from pathlib import Path
+from typing import Final
 
 from keystead.backup.state import full_files
 from keystead.backup.target.targets import BackupTarget, parse_segment_number
 from keystead.core.backup.catalog import BackupEntry
 from keystead.errors import PeerUnavailable
+
+VERSIONING_REASON: Final = "the bucket has versioning, so it needs a lifecycle rule that expires noncurrent versions"
 
 
 class FullBackupStore:
@@ -52,6 +55,10 @@ class FullBackupStore:
             if size > entry.size:
                 break
         return digest.hexdigest() == entry.sha256
+
+    def keeps_deleted_versions(self, entry: BackupEntry) -> bool:
+        """Whether deleting this backup would only hide it."""
+        return self._open_stream(entry.stream_id).keeps_deleted_versions(entry.name)
 
     def delete(self, expired: BackupEntry, retained: Sequence[BackupEntry]) -> None:
         """Delete a backup, and the segments of its stream that no retained backup needs."""

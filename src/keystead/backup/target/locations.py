@@ -1,7 +1,7 @@
 """Opens a backup target by its path or URL."""
 
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from keystead.backup.state.state_files import BackupSettings, S3Settings
@@ -9,7 +9,9 @@ from keystead.backup.target.targets import BackupTarget, DirectoryTarget, Segmen
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import OperatorError, PeerUnavailable, UsageError
 from keystead.host.optional_packages import format_install_command
-from keystead.host.system import HostDisk
+
+if TYPE_CHECKING:
+    from keystead.backup.target.s3 import BucketTarget
 
 CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
 _DEFAULT_MAX_S3_ATTEMPTS: Final = 2
@@ -41,7 +43,14 @@ def open_target(
                 f"--s3-settings does not apply to {target}, which is a directory",
                 "omit --s3-settings, or specify s3://BUCKET/PREFIX",
             )
-        return DirectoryTarget(Path(target) / stream_id, HostDisk)
+        return DirectoryTarget(Path(target) / stream_id)
+    return open_bucket(target, s3, stream_id, max_s3_attempts)
+
+
+def open_bucket(
+    target: str, s3: S3Settings | None, stream_id: str, max_s3_attempts: int = _DEFAULT_MAX_S3_ATTEMPTS
+) -> "BucketTarget":
+    """Like ``open_target``, for a URL. Directories in the same bucket share a client and its connections."""
     try:
         url = urlsplit(target)
     except ValueError:

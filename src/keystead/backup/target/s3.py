@@ -1,32 +1,30 @@
 """A backup target in a bucket of Amazon S3, or of a storage system that speaks its protocol."""
 
-import math
-import os
+import io
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from functools import partial
-from typing import IO, Any, Final
-
-import boto3
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from contextlib import closing, suppress
+from functools import lru_cache
+from typing import IO, Final
 
 from keystead.backup.state.state_files import S3Settings
 from keystead.backup.target.targets import DOWNLOAD_PIECE_BYTES
-from keystead.errors import PeerUnavailable
+from keystead.transport.s3 import Bucket, NoSuchObjectError, StoreError, UnsupportedRequestError, convert_errors
 
-MAX_SINGLE_UPLOAD_BYTES: Final = 1024 * 1024 * 1024
-"""Well below the 5 GB that Amazon S3 accepts in one request."""
-MIN_PART_BYTES: Final = 16 * 1024 * 1024
-_MAX_PARTS: Final = 10_000
-_S3_CLIENT_CONFIG: Final = Config(
-    connect_timeout=5,
-    read_timeout=20,
-    # AWS_ENDPOINT_URL_S3 may name Keystead's own storage service.
-    ignore_configured_endpoint_urls=True,
-)
-_NOT_FOUND_CODES: Final = frozenset({"NoSuchKey", "404"})
-"""A response to HEAD has no error code, so boto3 reports its status."""
+_READ_TIMEOUT_SECONDS: Final = 20
+
+
+@lru_cache(maxsize=2)  # a change of settings uses the old and the new ones
+def _connect(bucket: str, settings: S3Settings, max_attempts: int) -> Bucket:
+    return Bucket(
+        bucket,
+        max_attempts,
+        _READ_TIMEOUT_SECONDS,
+        ca_bundle=settings.ca_bundle,
+        region_name=settings.region,
+        endpoint_url=settings.endpoint,
+        aws_access_key_id=settings.access_key_id,
+        aws_secret_access_key=settings.secret_access_key,
+    )
 
 
 class BucketTarget:
@@ -34,124 +32,81 @@ class BucketTarget:
 
     def __init__(self, bucket: str, prefix: str, settings: S3Settings, max_attempts: int) -> None:
         """``prefix`` ends with a slash. Raises PeerUnavailable if the settings are invalid."""
-        self._bucket = bucket
-        self._prefix = prefix
-        with _convert_errors():
-            self._client: Any = boto3.Session().client(  # its methods are created at run time
-                "s3",
-                region_name=settings.region,
-                endpoint_url=settings.endpoint,
-                verify=settings.ca_bundle or True,
-                aws_access_key_id=settings.access_key_id,
-                aws_secret_access_key=settings.secret_access_key,
-                config=_S3_CLIENT_CONFIG.merge(
-                    Config(retries={"mode": "standard", "total_max_attempts": max_attempts})
-                ),
-            )
+        self.bucket = _connect(bucket, settings, max_attempts)
+        self.prefix = prefix
 
     def list_names(self, after: str) -> list[str]:
         """Return the object names that sort after the given name."""
-        pages = self._client.get_paginator("list_objects_v2").paginate(
-            Bucket=self._bucket, Prefix=self._prefix, StartAfter=self._prefix + after
-        )
-        with _convert_errors():
-            return [entry["Key"].removeprefix(self._prefix) for page in pages for entry in page.get("Contents", ())]
+        pages = self.bucket.list_pages("list_objects_v2", Prefix=self.prefix, StartAfter=self.prefix + after)
+        with convert_errors():
+            return [entry["Key"].removeprefix(self.prefix) for page in pages for entry in page.get("Contents", ())]
 
     def exists(self, name: str) -> bool:
         """Return whether an object with this name exists."""
-        try:
-            with _convert_errors():
-                self._client.head_object(Bucket=self._bucket, Key=self._prefix + name)
-        except _NoSuchObjectError:
-            return False
-        return True
+        return self.bucket.exists(self.prefix + name)
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
         """Return at most the first ``max_bytes`` of an object; None if it does not exist."""
         try:
-            with _convert_errors():
-                response = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
+            with convert_errors():
+                response = self.bucket.client.get_object(Bucket=self.bucket.name, Key=self.prefix + name)
                 with closing(response["Body"]) as body:
                     return bytes(body.read() if response["ContentLength"] <= max_bytes else body.read(max_bytes))
-        except _NoSuchObjectError:
+        except NoSuchObjectError:
             return None
 
     def create(self, name: str, content: bytes) -> None:
         """Store a new object."""
-        self._put(name, content)
+        self.upload(name, io.BytesIO(content))
 
     def upload(self, name: str, file: IO[bytes]) -> None:
         """Store a new object from a file, in several parts if it is large."""
-        size = file.seek(0, os.SEEK_END)
-        file.seek(0)
-        if size <= MAX_SINGLE_UPLOAD_BYTES:
-            self._put(name, file)
-        else:
-            self._upload_in_parts(name, file, max(MIN_PART_BYTES, math.ceil(size / _MAX_PARTS)))
-
-    def _upload_in_parts(self, name: str, file: IO[bytes], part_bytes: int) -> None:
-        upload = {"Bucket": self._bucket, "Key": self._prefix + name}
-        with _convert_errors():
-            upload["UploadId"] = self._client.create_multipart_upload(**upload)["UploadId"]
-        try:
-            with _convert_errors():
-                parts = []
-                for number, content in enumerate(iter(partial(file.read, part_bytes), b""), 1):
-                    response = self._client.upload_part(**upload, PartNumber=number, Body=content)
-                    parts.append({"PartNumber": number, "ETag": response["ETag"]})
-                self._client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, IfNoneMatch="*")
-        except (OSError, PeerUnavailable):
-            with suppress(PeerUnavailable), _convert_errors():  # the first error says more
-                self._client.abort_multipart_upload(**upload)
-            raise
+        self.bucket.create(self.prefix + name, file)
 
     def list_children(self) -> list[str]:
         """Return the names of the objects and of the common prefixes."""
-        pages = self._client.get_paginator("list_objects_v2").paginate(
-            Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
-        )
+        pages = self.bucket.list_pages("list_objects_v2", Prefix=self.prefix, Delimiter="/")
         keys = []
-        with _convert_errors():
+        with convert_errors():
             for page in pages:
                 keys += [entry["Key"] for entry in page.get("Contents", ())]
                 keys += [entry["Prefix"] for entry in page.get("CommonPrefixes", ())]
-        return [key.removeprefix(self._prefix).rstrip("/") for key in keys]
+        return [key.removeprefix(self.prefix).rstrip("/") for key in keys]
 
     def download(self, name: str) -> Iterator[bytes]:
         """Yield the content of an object, piece by piece."""
-        with _convert_errors():
-            response = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
+        with convert_errors():
+            response = self.bucket.client.get_object(Bucket=self.bucket.name, Key=self.prefix + name)
             with closing(response["Body"]) as body:
                 yield from body.iter_chunks(DOWNLOAD_PIECE_BYTES)
 
     def remove(self, name: str) -> None:
         """Delete an object, if it exists."""
-        with suppress(_NoSuchObjectError), _convert_errors():
-            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
+        with suppress(NoSuchObjectError), convert_errors():
+            self.bucket.client.delete_object(Bucket=self.bucket.name, Key=self.prefix + name)
 
-    def _put(self, name: str, content: bytes | IO[bytes]) -> None:
-        with _convert_errors():
-            try:
-                self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content, IfNoneMatch="*")
-            except ClientError as error:
-                if error.response.get("Error", {}).get("Code") != "NotImplemented":
-                    raise
-                raise PeerUnavailable(f"a target must support PutObject with If-None-Match: {error}") from None
+    def keeps_deleted_versions(self, name: str) -> bool:
+        """Return whether the bucket has or had versioning."""
+        with suppress(StoreError), convert_errors():
+            return self.bucket.client.get_bucket_versioning(Bucket=self.bucket.name).get("Status") in {
+                "Enabled",
+                "Suspended",
+            }
+        # Without that permission, ask about an object. Garage gives a version ID to each PUT, but keeps no versions.
+        with convert_errors():
+            response = self.bucket.client.head_object(Bucket=self.bucket.name, Key=self.prefix + name)
+        return response.get("VersionId") not in {None, "", "null"}
 
+    def probe_overwriting(self, name: str) -> bool:
+        """Write a test object, and return whether the store fails to enforce ``If-None-Match``."""
+        return self.bucket.probe_overwriting(self.prefix + name)
 
-class _NoSuchObjectError(PeerUnavailable):
-    """The object does not exist."""
-
-
-@contextmanager
-def _convert_errors() -> Iterator[None]:
-    """Convert boto3's errors, and errors from malformed S3 responses, to PeerUnavailable."""
-    try:
-        yield
-    except ClientError as error:
-        is_missing = error.response.get("Error", {}).get("Code") in _NOT_FOUND_CODES
-        raise (_NoSuchObjectError if is_missing else PeerUnavailable)(str(error)) from None
-    except (BotoCoreError, ValueError) as error:
-        raise PeerUnavailable(str(error)) from None
-    except KeyError as error:
-        raise PeerUnavailable(f"the field {error} is missing from the S3 server's response") from None
+    def list_hidden_names(self) -> set[str]:
+        """Return the names of the objects that still have a version behind a delete marker."""
+        stored: set[str] = set()
+        deleted: set[str] = set()
+        with suppress(UnsupportedRequestError), convert_errors():
+            for page in self.bucket.list_pages("list_object_versions", Prefix=self.prefix):
+                stored.update(version["Key"] for version in page.get("Versions", ()))
+                deleted.update(marker["Key"] for marker in page.get("DeleteMarkers", ()) if marker["IsLatest"])
+        return {key.removeprefix(self.prefix) for key in stored & deleted}

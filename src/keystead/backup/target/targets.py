@@ -6,21 +6,23 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import IO, Final, NamedTuple, Protocol
 
 from keystead.core.backup.segments import MAX_SEGMENT_BYTES, Segment, SegmentReference, open_segment, seal_segment
-from keystead.core.ports import Disk
 from keystead.errors import FormatError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 
 DOWNLOAD_PIECE_BYTES: Final = 1024 * 1024
+_READABLE_MODE: Final = 0o644
 _UPLOAD_FILE: Final = "upload.new"
-_UNSUPPORTED_ERRORS: Final = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT, errno.EXDEV})
-"""How a system reports that it lacks ``O_TMPFILE`` or ``/proc``."""
+_UNSUPPORTED_ERRORS: Final = frozenset(
+    {errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL, errno.ENOENT, errno.EXDEV, errno.EPERM}
+)
+"""How a system reports that it lacks ``O_TMPFILE``, hard links or ``/proc``."""
 _READ_FLAGS: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _SEGMENT_NAME_PATTERN: Final = re.compile(r"([0-9]{16})\.segment")
 
@@ -52,14 +54,16 @@ class BackupTarget(Protocol):
     def remove(self, name: str) -> None:
         """Delete a file, if it exists."""
 
+    def keeps_deleted_versions(self, name: str) -> bool:
+        """Return whether the target is known to keep the content of deleted files. ``name`` is any existing file."""
+
 
 class DirectoryTarget:
     """A directory on another disk or on a network file system."""
 
-    def __init__(self, directory: Path, open_disk: Callable[[Path], Disk]) -> None:
+    def __init__(self, directory: Path) -> None:
         """The directory is never created here: if it is missing, its file system is probably not mounted."""
         self._directory = directory
-        self._disk = open_disk(directory)
 
     def list_names(self, after: str) -> list[str]:
         """Return all file names that are alphabetically greater than ``after``. The result is not sorted."""
@@ -81,7 +85,7 @@ class DirectoryTarget:
         """Store a new file durably; fails if the name is taken."""
         self._require_unused_name(name)
         if not self._store_without_renaming(name, io.BytesIO(content)):
-            self._disk.write(name, content)
+            self._store_by_renaming(name, io.BytesIO(content), f"{name}.new")
 
     def list_children(self) -> list[str]:
         """Return the names of the files and directories."""
@@ -92,7 +96,7 @@ class DirectoryTarget:
         self._require_unused_name(name)
         if not self._store_without_renaming(name, file):
             file.seek(0)
-            self._store_by_renaming(name, file)
+            self._store_by_renaming(name, file, _UPLOAD_FILE)
 
     def _store_without_renaming(self, name: str, file: IO[bytes]) -> bool:
         """Write a file without a name, and then link it, because an append-only directory forbids renaming.
@@ -103,7 +107,7 @@ class DirectoryTarget:
             try:
                 descriptor = os.open(".", os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=directory_fd)
                 with os.fdopen(descriptor, "wb") as copy:
-                    _copy_durably(file, copy)
+                    self._copy_durably(file, copy)
                     os.link(f"/proc/self/fd/{descriptor}", name, dst_dir_fd=directory_fd)
                     os.fsync(descriptor)
             except OSError as error:
@@ -112,12 +116,12 @@ class DirectoryTarget:
                 return False
         return True
 
-    def _store_by_renaming(self, name: str, file: IO[bytes]) -> None:
-        temporary = self._directory / _UPLOAD_FILE
+    def _store_by_renaming(self, name: str, file: IO[bytes], temporary_name: str) -> None:
+        temporary = self._directory / temporary_name
         temporary.unlink(missing_ok=True)  # left by a killed process
         try:
             with open(temporary, "xb", opener=partial(os.open, mode=0o600)) as copy:
-                _copy_durably(file, copy)
+                self._copy_durably(file, copy)
             with self._open_and_sync_directory():
                 temporary.rename(self._directory / name)
         finally:
@@ -142,15 +146,22 @@ class DirectoryTarget:
         """Delete a file, if it exists."""
         (self._directory / name).unlink(missing_ok=True)
 
+    def keeps_deleted_versions(self, name: str) -> bool:  # noqa: ARG002 - only buckets need it
+        """Return False, because a file system does not say whether it has snapshots."""
+        return False
+
     def _require_unused_name(self, name: str) -> None:
         if self.exists(name):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._directory / name))
 
-
-def _copy_durably(source: IO[bytes], destination: IO[bytes]) -> None:
-    shutil.copyfileobj(source, destination, DOWNLOAD_PIECE_BYTES)
-    destination.flush()
-    os.fsync(destination.fileno())
+    def _copy_durably(self, source: IO[bytes], destination: IO[bytes]) -> None:
+        # The setup opens the directory to other users where root could otherwise not restore from it, as on NFS.
+        if self._directory.stat().st_mode & stat.S_IROTH:
+            with suppress(OSError):  # on SMB, the mount sets the modes
+                os.fchmod(destination.fileno(), _READABLE_MODE)
+        shutil.copyfileobj(source, destination, DOWNLOAD_PIECE_BYTES)
+        destination.flush()
+        os.fsync(destination.fileno())
 
 
 class StoredSegment(NamedTuple):

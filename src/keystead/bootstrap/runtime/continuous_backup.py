@@ -1,7 +1,7 @@
 """Builds a coordinator's continuous backup."""
 
 from collections.abc import Awaitable, Callable
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 
 from keystead.backup.shipping.full_backups import FullBackups
@@ -62,7 +62,7 @@ def build_continuous_backup(
         return JournalShipper(settings, store, files, context)
 
     def open_store(settings: BackupSettings) -> FullBackupStore:
-        return FullBackupStore(cache(partial(open_stream, settings)))
+        return FullBackupStore(partial(open_stream, settings))
 
     exchange = directory / full_files.DIRECTORY
     writer = WriterClient(exchange, HostDisk(exchange), partial(copy_database, configuration.repository), context.clock)

@@ -1,6 +1,5 @@
 """``keystead backup continuous``: enables or disables continuous backup, and parses the options for its target."""
 
-import os
 import time
 from collections.abc import Collection
 from datetime import datetime
@@ -12,8 +11,10 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.bucket_advice import probe_bucket
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.settings import continuous_units, notices, predecessors
+from keystead.admin.backup.settings.stream_directory import create_stream_directory
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import (
@@ -170,26 +171,38 @@ def start_shipping(
         origin=identify_origin(data),
     )
     stream_id = derive_stream_id(settings.stream_key)
-    store = open_segment_store(settings.target, settings.s3, settings.stream_key)
+    open_target(settings.target, settings.s3, stream_id)  # rejects an invalid target before anything changes
     predecessors.record_original(data)
     if is_copy:
         _remove_state_files(data, state_files.NOTICE_FILES)
-    try:
-        if former is None or former.target != settings.target or is_copy:
-            predecessors.require_stopped_predecessors(data, settings)
-        if is_directory:
-            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
-            for name in {stream_id, *earlier}:
-                _create_host_backup_directory(Path(settings.target), name, data)
-        store.list_numbers(0)
-    except (OSError, PeerUnavailable) as error:
-        raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
+    _prepare_target(data, settings, is_new=former is None or former.target != settings.target or is_copy)
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
     notices.record_choices(data, None if is_copy else former, settings, replace(choices, target=settings.target))
     predecessors.record_own_streams(data, settings)
     if former is not None and former.target != settings.target:
         print_message(f"the previous target {former.target} gets no more backups")
+    if is_shipping and s3 is not None:
+        for warning in probe_bucket(settings.target, s3, stream_id):
+            print_message(f"warning: {warning}")
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
+
+
+def _prepare_target(data: Path, settings: BackupSettings, *, is_new: bool) -> None:
+    """Create this host's directories in the target, and check that it can be read; raises OperatorError."""
+    try:
+        if is_new:
+            predecessors.require_stopped_predecessors(data, settings)
+        if settings.s3 is None:
+            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
+            for name in {settings.place.stream_id, *earlier}:
+                create_stream_directory(Path(settings.target), name, data / service_names.COORDINATOR_SERVICE)
+        open_segment_store(settings.target, settings.s3, settings.stream_key).list_numbers(0)
+    except (OSError, PeerUnavailable) as error:
+        step = "check the target and its permissions"
+        if isinstance(error, PermissionError):
+            owner = (data / service_names.COORDINATOR_SERVICE).stat().st_uid
+            step += f"; on a share, give the directory to the coordinator's user ID {owner}, with mode 755"
+        raise UnreachableError(f"cannot use {settings.target}: {error}", step) from None
 
 
 def require_usable_target(data: Path, target: str, s3_settings: Path | None, *, has_units: bool) -> None:
@@ -270,17 +283,6 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
     if has_units:
         continuous_units.require_directory_inside_sandbox(resolved)
     return str(resolved)
-
-
-def _create_host_backup_directory(target: Path, stream_id: str, data: Path) -> None:
-    """Create the directory for this host's continuous backup files, owned by the coordinator's Unix user."""
-    owner = (data / service_names.COORDINATOR_SERVICE).stat().st_uid
-    with (
-        open_directories.open_or_create_directory(target) as parent,
-        open_directories.open_or_create_directory(stream_id, parent) as directory_fd,
-    ):
-        if os.fstat(directory_fd).st_uid != owner and os.geteuid() != owner:
-            os.fchown(directory_fd, owner, -1)
 
 
 def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.backup import advice
+from keystead.admin.backup import advice, bucket_advice
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.status.next_steps import Problem
@@ -125,10 +125,7 @@ def _build_report(
     if not can_be_opened:
         warnings.append(advice.describe_missing_root_secrets(state, last.domain_version))
     if catalog.retention_failure:
-        warnings.append(
-            "expired backups stay in the target, and keep shredded keys recoverable until its own rules delete them: "
-            f"{catalog.retention_failure}"
-        )
+        warnings.append(bucket_advice.describe_retention_failure(catalog.retention_failure))
     return report, warnings
 
 

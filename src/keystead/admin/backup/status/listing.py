@@ -5,6 +5,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from keystead.admin.backup.bucket_advice import describe_retention_failure
 from keystead.admin.backup.settings.setup import require_policy
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
@@ -25,6 +26,8 @@ def list_backups(data: Path, *, as_json: bool) -> int:
         replace(automatic_status.summarize_entry(entry, f"{entry.stream_id}/{entry.name}"), recoverable_keys=keys)
         for entry, keys in zip(entries, find_recoverable_keys(closed), strict=True)
     ]
+    if catalog is not None and catalog.retention_failure:
+        print_message(describe_retention_failure(catalog.retention_failure))
     if as_json:
         print_json(reports)
         return ExitStatus.DONE

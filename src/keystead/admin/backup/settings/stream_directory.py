@@ -1,0 +1,33 @@
+"""Creates a host's directory in a backup target, which may be a share on which root has no privileges."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.host.open_directories import open_or_create_directory
+from keystead.host.service_user import act_as_owner
+
+_READABLE_MODE: Final = 0o755
+
+
+def create_stream_directory(target: Path, stream_id: str, coordinator: Path) -> None:
+    """Create a directory that this user can read, and that the owner of ``coordinator`` can write; raises OSError."""
+    owner = coordinator.stat().st_uid
+    with open_or_create_directory(target) as parent:
+        try:
+            with open_or_create_directory(stream_id, parent) as directory_fd:
+                if owner not in {os.fstat(directory_fd).st_uid, os.geteuid()}:
+                    os.fchown(directory_fd, owner, -1)
+        except OSError:
+            if os.geteuid() == owner:
+                raise
+            _create_as_coordinator(parent, stream_id, coordinator)
+
+
+def _create_as_coordinator(parent: int, stream_id: str, coordinator: Path) -> None:
+    with suppress(OSError):  # fails unless the directory is empty
+        os.rmdir(stream_id, dir_fd=parent)
+    # NFS treats root as a stranger, who must still read the encrypted files for a restore. SMB may refuse chmod.
+    with act_as_owner(coordinator), open_or_create_directory(stream_id, parent) as directory_fd, suppress(OSError):
+        os.fchmod(directory_fd, _READABLE_MODE)
