@@ -45,10 +45,15 @@ class ServiceError(KeysteadError):
     """An AWS KMS error, as the client receives it.
 
     ``code`` is the name in the AWS service model, such as "ValidationException". ``message`` is None for errors that
-    AWS KMS sends without one.
+    AWS KMS sends without one. A long message loses its middle, because it may quote a request of any size.
     """
 
+    MAX_MESSAGE_CHARACTERS = 32_000
+
     def __init__(self, code: str, message: str | None = None) -> None:
+        if message is not None and len(message) > self.MAX_MESSAGE_CHARACTERS:
+            kept = (self.MAX_MESSAGE_CHARACTERS - len("...")) // 2
+            message = f"{message[:kept]}...{message[-kept:]}"
         super().__init__(code if message is None else f"{code}: {message}")
         self.code = code
         self.message = message

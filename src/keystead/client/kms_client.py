@@ -117,7 +117,7 @@ class KmsClient:
     def _decode(self, response: HttpResponse) -> dict[str, Any]:
         try:
             members = json.loads(response.body or b"{}")
-        except ValueError:
+        except (ValueError, RecursionError):
             members = None
         if isinstance(members, dict) and response.status == HTTPStatus.OK:
             return members

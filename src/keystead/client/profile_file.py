@@ -14,6 +14,8 @@ from keystead.errors import FormatError
 PROFILE_NAME_PATTERN: Final = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
 _VALUE_PATTERN: Final = re.compile(r"[!-~]+")
 _SERVICE_PATTERN: Final = re.compile(r"\s*endpoint_url\s*=\s*(\S+)\s*")
+_MAX_LINES: Final = 1_000
+_INNER_SPACES_PATTERN: Final = re.compile(r"(?<=\S)[^\S\n]{8,}")
 _CERTIFICATES_SETTING: Final = "keystead_ca_certificates"
 """AWS clients ignore this setting. It takes the certificates to another computer, where ``ca_bundle`` names no file."""
 
@@ -66,6 +68,10 @@ def parse_profile_file(text: str) -> Profile:
     Only the settings that Keystead writes are read. The file comes from someone else, and a setting such as
     ``credential_process`` would run that person's command.
     """
+    # configparser takes quadratic time for invalid lines, and for spaces within a line.
+    if text.count("\n") > _MAX_LINES:
+        raise FormatError(f"it has more than {_MAX_LINES} lines")
+    text = _INNER_SPACES_PATTERN.sub(" ", text)
     parser = configparser.RawConfigParser()
     try:
         parser.read_string(text)

@@ -10,6 +10,7 @@ from typing import BinaryIO, Final
 
 from keystead import errors
 from keystead.client.output_file import BINARY_FLAG, create_output_file
+from keystead.host.small_files import read_small_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0
@@ -60,9 +61,9 @@ def open_source(source: str) -> Iterator[CountingSource]:
 
 
 def read_file(path: Path) -> bytes:
-    """Return the content of a file that the user has named; raises NotFoundError."""
+    """Return the content of a small file that the user has named; raises NotFoundError."""
     try:
-        return path.read_bytes()
+        return read_small_file(path)
     except OSError as error:
         raise _build_read_error(str(path), error) from None
 

@@ -15,6 +15,8 @@ from keystead.core.protocols.authentication import (
     Challenge,
     ChallengeResponse,
     RequestFailure,
+    S3RequestBatch,
+    StorageRequest,
     decode_message_to_authentication_service,
     encode,
 )
@@ -49,7 +51,7 @@ class RecordingChannel(Channel):
     def send(self, message: Buffer) -> None:
         """Look at the message."""
         match decode_message_to_authentication_service(message):
-            case AuthenticationBatch(number, requests):
+            case AuthenticationBatch(number, requests) | S3RequestBatch(number, requests):
                 assert number == len(self.batches) + 1
                 self.batches.append(len(requests))
             case ChallengeResponse():
@@ -451,3 +453,22 @@ def test_services_may_be_added_and_removed() -> None:
         assert await on.find_responding_service() == "near"
 
     run_with_two_services(story)
+
+
+def test_large_documents_are_sent_in_batches_that_fit_the_channel() -> None:
+    async def scenario() -> None:
+        network = SingleChannelNetwork()
+        key = OperatorKey.generate(SeededRandomness(1, "storage"), "storage")
+        client = AuthenticationClient(network, "unix:unused", OperatorId(bytes(16)), key, batch=S3RequestBatch)
+        request = StorageRequest(
+            method="PUT", path=b"/new", query=b"", headers={}, domain="", source="", secure=False, body=bytes(600_000)
+        )
+        for _ in range(MAX_BATCH_REQUESTS):
+            client.authorize(request)
+        asyncio.get_running_loop().create_task(client.run())
+        while not network.wire.batches:  # noqa: ASYNC110 - the loop runs in an order of its own
+            await asyncio.sleep(0)
+        network.deny_batch(1, 2)
+        assert network.wire.batches[:2] == [2, 2]
+
+    simulate(scenario)

@@ -148,7 +148,7 @@ def parse_id_token(token: str, client: OidcClient) -> IdTokenClaims:
     payload = rest.partition(".")[0]
     try:
         claims = msgspec.json.decode(urlsafe_b64decode(payload + "=" * (-len(payload) % 4)), type=IdTokenClaims)
-    except (binascii.Error, ValueError):
+    except (binascii.Error, ValueError, RecursionError):
         raise ForbiddenError(f"{client.issuer} returned a malformed ID token", "report this to its operator") from None
     audiences = [claims.aud] if isinstance(claims.aud, str) else claims.aud
     if claims.iss != client.issuer or client.id not in audiences:
@@ -162,7 +162,7 @@ def decode_response(body: bytes, kind: type[T], client: OidcClient) -> T:
     """Decode a JSON response from the provider; raises ForbiddenError if it is malformed."""
     try:
         return msgspec.json.decode(body, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         raise ForbiddenError(
             f"{client.issuer} did not return a valid OpenID Connect response", "check --issuer"
         ) from None

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.objects.descriptions import parse_bucket_tags
-from keystead.core.objects.documents import get_local_name, parse_document
+from keystead.core.objects.documents import MAX_BUCKET_RECORD_ELEMENTS, get_local_name, parse_document
 from keystead.errors import ServiceError
 from keystead.identifiers import Region
 
@@ -33,7 +33,7 @@ def parse_bucket_configuration(body: bytes) -> CreateBucketConfiguration:
     """Parse a CreateBucketConfiguration; raises ServiceError for unsupported or invalid settings."""
     if not body:
         return CreateBucketConfiguration()
-    root = parse_document(body)
+    root = parse_document(body, MAX_BUCKET_RECORD_ELEMENTS)
     if not {get_local_name(element) for element in root} <= {_REGION_ELEMENT, _TAGS_ELEMENT}:
         raise ServiceError("NotImplemented", "CreateBucket supports only LocationConstraint and Tags.")
     tags = parse_bucket_tags(body)

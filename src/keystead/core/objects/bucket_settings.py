@@ -14,6 +14,7 @@ from keystead.core.objects.buckets import (
 )
 from keystead.core.objects.document_schemas import SCHEMA_BY_OPERATION, rebuild_document
 from keystead.core.objects.documents import (
+    MAX_BUCKET_RECORD_ELEMENTS,
     XmlContent,
     build_malformed_xml_error,
     encode_document,
@@ -44,7 +45,7 @@ def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> B
     Raises ServiceError if the setting is invalid, is unsupported, or cannot be stored until the upgrade is finished.
     """
     if operation in SCHEMA_BY_OPERATION:
-        body = rebuild_document(operation, body)
+        body = rebuild_document(operation, body, MAX_BUCKET_RECORD_ELEMENTS)
     changed = SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
     if level >= MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS:
         return changed

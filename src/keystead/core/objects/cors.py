@@ -9,6 +9,8 @@ from keystead.errors import ServiceError
 
 CORS_METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _MAX_RULES: Final = 100
+_MAX_REQUESTED_HEADERS: Final = 128
+"""No request can have more. Anyone can list headers, and each is compared with every pattern of the rules."""
 _VARY_HEADER_VALUE: Final = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method"
 
 
@@ -37,6 +39,8 @@ def build_cors_headers(rules: bytes, origin: str, method: str, headers: Collecti
     ``headers`` are the lower-case names of the request headers that the browser wants to send. Raises ServiceError for
     malformed rules.
     """
+    if len(headers) > _MAX_REQUESTED_HEADERS:
+        return {}
     for rule in parse_document(rules).iterfind("{*}CORSRule"):
         origins, methods, allowed = (
             _list_element_texts(rule, f"Allowed{name}") for name in ("Origin", "Method", "Header")

@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 
 import msgspec
 
-from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
+from keystead.core.objects.documents import MAX_ELEMENTS, XmlContent, encode_document, get_local_name, parse_document
 from keystead.errors import ServiceError
 
 _MAX_QUOTED_CHARACTERS: Final = 50
@@ -82,13 +82,13 @@ SCHEMA_BY_OPERATION: Final[Mapping[str, tuple[str, ElementSchema]]] = {
 """The name and the schema of the root element. The name in a request is not checked, because it selects nothing."""
 
 
-def rebuild_document(operation: str, document: bytes) -> bytes:
+def rebuild_document(operation: str, document: bytes, max_elements: int = MAX_ELEMENTS) -> bytes:
     """Return a request's document in UTF-8 and in Amazon S3's namespace, with nothing but its elements and their text.
 
     Raises ServiceError MalformedXML for an unknown, repeated or missing element, and for text between elements.
     """
     root_name, schema = SCHEMA_BY_OPERATION[operation]
-    return encode_document(root_name, _read_element(parse_document(document), root_name, schema))
+    return encode_document(root_name, _read_element(parse_document(document, max_elements), root_name, schema))
 
 
 def _read_element(element: Element, name: str, schema: ElementSchema) -> XmlContent:

@@ -21,6 +21,8 @@ SYSTEM_BUCKET: Final = "keystead-system"
 """The bucket in which the storage service stores its own records. Clients cannot access it."""
 MAX_KEY_BYTES: Final = 1024
 """Maximum length of an object key in UTF-8."""
+MAX_HEAD_BYTES: Final = 128 * 1024
+"""Limit for the path, query and headers together, which go to the authentication service. Amazon S3 allows 8 KB."""
 _BUCKET_NAME_PATTERN: Final = re.compile(r"(?!\d+\.\d+\.\d+\.\d+$)[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]")
 _SIGNATURE_PARAMETERS: Final = frozenset(
     f"X-Amz-{name}"
@@ -70,6 +72,8 @@ def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[st
     ``domain`` is the storage service's own host name. The bucket is the label before it in the Host header, or else the
     first segment of the path.
     """
+    if sum(map(len, (path, query, *headers, *headers.values()))) > MAX_HEAD_BYTES:
+        raise ServiceError("RequestHeaderSectionTooLarge", f"The URL and headers exceed {MAX_HEAD_BYTES} bytes.")
     bucket, key = parse_bucket_and_key(path, headers.get("host", ""), domain)
     query_values = parse_query(query)
     parameters = {name: value for name, value in query_values.items() if not name.lower().startswith(AMZ_HEADER_PREFIX)}

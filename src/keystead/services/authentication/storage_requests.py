@@ -161,7 +161,11 @@ class StorageAuthorizer:
             verdict = RequestFailure("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
             verdict = RequestFailure("InternalError", "We encountered an internal error. Please try again.")
-        self.verdict_counts[verdict.code if isinstance(verdict, RequestFailure) else AUTHENTIC_VERDICT] += 1
+        # NoSuchBucket is also the answer to a storage service that only asks whether a signature is valid.
+        if isinstance(verdict, RequestFailure) and verdict.code != "NoSuchBucket":
+            self.verdict_counts[verdict.code] += 1
+        else:
+            self.verdict_counts[AUTHENTIC_VERDICT] += 1
         return verdict
 
     def _verify_and_authorize(self, request: StorageRequest, now: int) -> _VerifiedRequest:

@@ -13,7 +13,7 @@ from keystead.core.objects.bucket_settings import SETTING_UPDATER_BY_OPERATION
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.document_schemas import SCHEMA_BY_OPERATION, rebuild_document
 from keystead.core.objects.requests import ObjectRequest
-from keystead.errors import FormatError
+from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.checksums import CHECKSUM_HEADER_PREFIX
@@ -28,6 +28,8 @@ _BUCKET_RECORD_OPERATIONS: Final = frozenset(
 """The authentication service builds the bucket's new record from the documents of these operations."""
 _MAX_OBJECT_SETTING_BYTES: Final = 65_536
 _MAX_BUCKET_SETTING_BYTES: Final = 1024 * 1024
+_MAX_CORS_BYTES: Final = 65_536
+"""As in Amazon S3. Unsigned requests make the service parse these rules."""
 _MAX_LIST_BYTES: Final = 2 * 1024 * 1024
 """Limit for a list of parts, or of objects to delete."""
 
@@ -47,7 +49,10 @@ class RequestAuthorizer:
         parsed = received.parsed
         # Strangers must not make the service buffer a body that the decision does not depend on.
         needs_document = parsed.operation.name in _BUCKET_RECORD_OPERATIONS or parsed.operation.name == "DeleteObjects"
-        document = await _read_document(parsed, http) if needs_document else b""
+        document = b""
+        if needs_document:
+            await self._authenticate(received)
+            document = await _read_document(parsed, http)
         inputs = await self._collect_inputs(parsed, document)
         decision = await self._key_provider.authorize_request(received, **inputs)
         if not needs_document:
@@ -62,6 +67,20 @@ class RequestAuthorizer:
         """Authorize a request again after a wait, during which its bucket may have been deleted or changed owner."""
         inputs = await self._collect_inputs(request.parsed, request.document)
         return replace(request, decision=await self._key_provider.authorize_request(request, **inputs))
+
+    async def _authenticate(self, received: ReceivedRequest) -> None:
+        """Have the signature verified before the body is read; raises ServiceError or PeerUnavailable.
+
+        Without a bucket record, the authentication service stops with NoSuchBucket right after a valid signature.
+        CreateBucket needs no record, so its body is passed on, and that service parses it after the signature.
+        """
+        if received.parsed.operation.name == "CreateBucket":
+            return
+        try:
+            await self._key_provider.authorize_request(received, record=b"")
+        except ServiceError as error:
+            if error.code != "NoSuchBucket":
+                raise
 
     async def _collect_inputs(self, parsed: ObjectRequest, document: bytes) -> dict[str, object]:
         """Return the fields of ``StorageRequest`` that the decision about this operation depends on."""
@@ -100,6 +119,8 @@ async def _read_document(parsed: ObjectRequest, http: BaseRequest) -> bytes:
         max_bytes = _MAX_LIST_BYTES
     elif operation == "DeleteObjects":
         max_bytes = _MAX_LIST_BYTES
+    elif operation == "PutBucketCors":
+        max_bytes = _MAX_CORS_BYTES
     elif operation == "CreateBucket" or (operation.startswith("Put") and operation != "PutObject"):
         max_bytes = _MAX_OBJECT_SETTING_BYTES if parsed.target.key else _MAX_BUCKET_SETTING_BYTES
     else:

@@ -8,6 +8,7 @@ import hashlib
 import re
 from base64 import b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from math import inf
 from typing import Final, TypeAlias
 
 from aiohttp import StreamReader
@@ -30,6 +31,8 @@ _SIGNED_CHUNKED_PAYLOADS: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAM
 _TRAILER_SIGNATURE_HEADER: Final = "x-amz-trailer-signature"
 _MAX_LINE_BYTES: Final = 16_384
 """Limit for a chunk header, and for all trailers together."""
+_MAX_DOCUMENT_CHUNKS: Final = 4_096
+"""Amazon S3 requires chunks of 8 KB. A document in chunks of one byte would keep the service busy for many seconds."""
 _CHUNK_SIZE_PATTERN: Final = re.compile(rb"[0-9A-Fa-f]{1,16}")
 _HEX_BASE: Final = 16
 _MAX_LENGTH_DIGITS: Final = 20
@@ -74,6 +77,7 @@ class RequestBody:
         Raises ServiceError for a missing or invalid length, and an encoding or checksum that is not supported.
         """
         self._request = request
+        self._remaining_chunks = inf
         self._payload = headers.get(PAYLOAD_HASH_HEADER, UNSIGNED_PAYLOAD)
         self._is_chunked = self._payload in (_UNSIGNED_CHUNKED_PAYLOAD, *_SIGNED_CHUNKED_PAYLOADS)
         self._signatures: ChunkSignatureVerifier | None = None
@@ -144,7 +148,11 @@ class RequestBody:
         """Return the whole body; raises ServiceError EntityTooLarge if it exceeds ``max_bytes``."""
         if self.size > max_bytes:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
-        return b"".join([data async for data in self])
+        self._remaining_chunks = _MAX_DOCUMENT_CHUNKS
+        body = bytearray()
+        async for data in self:
+            body += data
+        return bytes(body)
 
     async def _send_continue(self) -> None:
         """Send ``100 Continue`` if the client is waiting for it.
@@ -161,6 +169,7 @@ class RequestBody:
         content, signatures = self._request.content, self._signatures
         size = -1
         while size:
+            self._count_chunk()
             size, signature = _parse_chunk_header(await _read_line(content))
             remaining, digest = size, hashlib.sha256()
             while remaining:
@@ -178,6 +187,11 @@ class RequestBody:
         if signatures is not None:
             await signatures.flush()
         await self._read_trailers()
+
+    def _count_chunk(self) -> None:
+        self._remaining_chunks -= 1
+        if self._remaining_chunks < 0:
+            raise ServiceError("InvalidChunkSizeError", "The body has too many chunks. Use chunks of 8 KB or more.")
 
     async def _read_trailer_line(self, earlier_trailers: bytes) -> bytes:
         """Return the next trailer line, or empty bytes at the end.

@@ -57,6 +57,8 @@ _FAILOVER_TIMEOUT_SECONDS: Final = 0.5
 """A batch that is unanswered for this long is resent to another service at the next tick."""
 _HEALTH_PROBE_INTERVAL_TICKS: Final = 4
 """If there are several services, idle ones are probed with an empty batch at this interval."""
+_FULL_BATCH_BYTES: Final = 1024 * 1024
+"""S3 requests carry documents. A batch above the channel's limit would fail the requests of other clients too."""
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 """Includes the wait for the random challenge that the service sends, which the client signs to identify itself."""
 _MAX_LOCAL_RECONNECT_DELAY_SECONDS: Final = 0.1
@@ -311,11 +313,22 @@ class AuthenticationClient:
         self._is_flush_scheduled = False
         if self._channel is None or not self._waiting or not self._can_send():
             return
-        batch = [self._waiting.popleft() for _ in range(min(MAX_BATCH_REQUESTS, len(self._waiting)))]
+        batch = [self._waiting.popleft() for _ in range(self._count_requests_of_next_batch())]
         now = asyncio.get_running_loop().time()
         self._batch_metrics.count_sent_batch(now - self._waiting_since)
         self._waiting_since = now  # of the requests that are left
         self._send(self._channel, self._in_flight, batch)
+
+    def _count_requests_of_next_batch(self) -> int:
+        count = min(MAX_BATCH_REQUESTS, len(self._waiting))
+        if not isinstance(self._waiting[0].request, StorageRequest):
+            return count
+        size = 0
+        for index in range(count - 1):
+            size += len(msgspec.msgpack.encode(self._waiting[index].request))
+            if size >= _FULL_BATCH_BYTES:
+                return index + 1
+        return count
 
     def _send(self, channel: Channel, in_flight: deque[_SentBatch], batch: list[_PendingRequest]) -> None:
         self._batch_number += 1

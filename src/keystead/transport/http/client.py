@@ -12,7 +12,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
 from typing import Any, Final, cast
 from urllib.parse import SplitResult, unquote, urlsplit
 from urllib.request import getproxies, proxy_bypass
@@ -117,6 +117,17 @@ class _BoundedResponse(HTTPResponse):
     def __init__(self, sock: socket.socket, *, client: HttpClient, method: str | None = None) -> None:
         super().__init__(sock, method=method)
         self.fp = io.BufferedReader(_BoundedReader(self.fp.detach(), client))
+        self._max_bytes = client.max_response_bytes
+
+    def read(self, amt: int | None = None) -> bytes:
+        """Read the body, or ``amt`` bytes of it; raises HTTPException if it is too long or cut off."""
+        if amt is not None:
+            return super().read(amt)
+        # Without an amount, http.client allocates whatever length the server declares.
+        body = super().read(self._max_bytes)
+        if self.length:
+            raise IncompleteRead(body, self.length)
+        return body
 
 
 class _BoundedReader(io.RawIOBase):

@@ -29,8 +29,10 @@ _REQUEST_HEAD_OVERHEAD_BYTES: Final = 64
 _LINE_ENDS: Final = b"\r\n"
 _WHITESPACE: Final = b" \t"
 _EMPTY_LINES_PATTERN: Final = re.compile(rb"[\r\n]*")
-_DOUBLE_CRLF: Final = b"\r\n\r\n"
-"""Ends the headers of every request, and every chunked body."""
+_SECTION_END_PATTERN: Final = re.compile(rb"\r\n\r\n(?<![\r\n]\r\n\r\n)")
+"""The first empty line after some text. It ends the headers of every request, and every chunked body."""
+_MAX_PARTIAL_END_BYTES: Final = 3
+"""How much of the end of a section can precede its last byte."""
 _HTTP_VERSIONS: Final = frozenset({"1.0", "1.1"})
 
 
@@ -179,6 +181,8 @@ class RequestReader:
         self._names: HeaderNames
         """The header names of the request whose body is being received."""
         self._body = b""
+        self._body_rest = bytearray()
+        """The fragments of the body after the first. Appending to bytes would copy the whole body for each one."""
         self._head_size = 0
         """Memory used by the parsed head, in bytes."""
         self._received_bytes = 0
@@ -241,11 +245,13 @@ class RequestReader:
     def _find_section_end(self, data: bytes, start: int) -> int:
         """Return the first offset after ``start`` where the current head or body may end, or the end of the data."""
         if self._content_length is not None:
-            return min(start + self._content_length - len(self._body), len(data))
+            return min(start + self._content_length - len(self._body) - len(self._body_rest), len(data))
         if self.is_in_request and self._is_at_line_end:
-            return start + 1
-        end = data.find(_DOUBLE_CRLF, start)
-        return len(data) if end < 0 else end + len(_DOUBLE_CRLF)
+            if start < _MAX_PARTIAL_END_BYTES:  # the end may have begun in earlier data
+                return start + 1
+            start -= _MAX_PARTIAL_END_BYTES
+        end = _SECTION_END_PATTERN.search(data, start)
+        return len(data) if end is None else end.end()
 
     def add_buffered_bytes(self, size: int) -> None:
         """Add ``size`` to the count of bytes that requests hold in memory.
@@ -270,7 +276,6 @@ class RequestReader:
         self._url = b""
         self._header_names = []
         self._values = []
-        self._body = b""  # appending the first fragment copies nothing, and there is rarely a second
         self.is_in_request = self.is_in_head = True
 
     def on_url(self, url: bytes) -> None:
@@ -318,15 +323,23 @@ class RequestReader:
 
     def on_body(self, body: bytes) -> None:
         """Append a fragment of the body."""
-        self._body += body
-        if len(self._body) > self._limits.max_body_bytes:
+        size = total = len(body)
+        if self._body:
+            self._body_rest += body
+            total = len(self._body) + len(self._body_rest)
+        else:
+            self._body = body
+        if total > self._limits.max_body_bytes:
             self._reject(Rejection.BODY_TOO_LARGE)
-        self._reserve_memory(len(body))
+        self._reserve_memory(size)
 
     def on_message_complete(self) -> None:
         """Add the complete request to ``requests``."""
         if self.is_in_head:
             return  # ``_parse`` parses this head again
+        if self._body_rest:
+            self._body += self._body_rest
+            self._body_rest.clear()
         url = self._url
         self.steps += 1
         self.is_in_request = self.awaits_continue = False
@@ -348,6 +361,7 @@ class RequestReader:
                 self._head_size + len(self._body),
             )
         )
+        self._body = b""  # an idle connection must not hold memory that is no longer counted
 
     def _reserve_memory(self, size: int) -> None:
         """Count ``size`` more buffered bytes; reject the request if all connections together exceed the limit."""

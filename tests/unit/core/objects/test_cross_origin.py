@@ -62,3 +62,10 @@ def test_rules_that_would_not_match_as_intended_are_rejected(rule, code):
     check_cors_rules(RULES)
     with pytest.raises(ServiceError, match=code):
         check_cors_rules(encode_document("CORSConfiguration", {"CORSRule": rule}))
+
+
+def test_no_rule_allows_more_headers_than_a_request_can_have():
+    rule = {"AllowedOrigin": "*", "AllowedMethod": "GET", "AllowedHeader": "*"}
+    rules = encode_document("CORSConfiguration", {"CORSRule": rule})
+    assert build_cors_headers(rules, "https://a.example", "GET", ["a"] * 128)
+    assert not build_cors_headers(rules, "https://a.example", "GET", ["a"] * 129)

@@ -251,3 +251,31 @@ def test_a_preflight_request_does_not_reach_the_system_bucket():
         assert not installation.store.requests
 
     run_guarded(scenario)
+
+
+@pytest.mark.parametrize(("method", "target"), [("POST", "/bucket?delete="), ("PUT", "/bucket?encryption=")])
+def test_a_document_is_read_only_after_a_valid_signature(method, target):
+    async def scenario(one):
+        callers = (None, Credentials(one.root.access_key, "wrong"), one.root)
+        responses = [await one.call_as(caller, method, target, body=bytes(3 * 2**20)) for caller in callers]
+        assert list(map(get_error_code, responses)) == ["AccessDenied", "SignatureDoesNotMatch", "EntityTooLarge"]
+        assert "NoSuchBucket" not in one.authentication.authorizer.verdict_counts
+
+    run_guarded(scenario)
+
+
+@pytest.mark.parametrize(
+    ("target", "headers", "problem"),
+    [
+        ("/new-bucket", {}, b"more than 1000 elements"),
+        ("/bucket?encryption=", {}, b"more than 1000 elements"),
+        ("/bucket?cors=", {}, b"EntityTooLarge"),
+        ("/bucket/new", dict.fromkeys("abcde", "a" * 30_000), b"RequestHeaderSectionTooLarge"),
+    ],
+)
+def test_requests_that_would_delay_other_clients_are_refused(target, headers, problem):
+    async def scenario(one):
+        response = await one.call_as(one.root, "PUT", target, headers, b"<a>" + b"<b/>" * 20_000 + b"</a>")
+        assert problem in response.content
+
+    run_guarded(scenario)

@@ -107,7 +107,9 @@ def iter_constraints(kind: MemberType) -> Iterator[Constraint]:
             yield from _iter_range_constraints("length", low, high, len)
             if pattern is not None:
                 description = f"Member must satisfy regular expression pattern: {kind.annotations['pattern']}"
-                yield Constraint(description, lambda value: re.search(pattern, value) is not None)
+                # Matching can take 100 bytes for each character, and so long a value already fails for its length.
+                max_matched = max(high or MAX_REQUEST_BODY_BYTES, ASSUMED_MAX_FIELD_BYTES)
+                yield Constraint(description, lambda value: len(value) > max_matched or bool(re.search(pattern, value)))
         case inspect.BytesType(min_length=low, max_length=high) | inspect.ListType(min_length=low, max_length=high):
             yield from _iter_range_constraints("length", low, high, len)
         case _:

@@ -42,7 +42,7 @@ _TYPE_DESCRIPTIONS: Final[Mapping[type, str]] = {
     inspect.StructType: "a structure",
 }
 _LIST_MEMBER_NAME: Final = "member"
-_PERCENT_ENCODED_PATTERN: Final = re.compile(rb"(?:[^%]|%[0-9A-Fa-f]{2})*")
+_INVALID_ESCAPE_PATTERN: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
 Value: TypeAlias = "str | Mapping[str, Value] | Sequence[Value]"
 S = TypeVar("S", bound=Shape)
@@ -89,7 +89,7 @@ def build_validation_error(message: str) -> ServiceError:
 
 
 def _decode_component(encoded: bytes) -> str:
-    if _PERCENT_ENCODED_PATTERN.fullmatch(encoded) is None:
+    if _INVALID_ESCAPE_PATTERN.search(encoded):
         raise build_validation_error("A parameter is not percent-encoded.")
     try:
         text = unquote_to_bytes(encoded.replace(b"+", b" ")).decode()
