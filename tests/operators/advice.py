@@ -64,6 +64,10 @@ class Operator:
     def create_host(self) -> Host:
         return Host(self.folder / self.choose_name("host"), self.clock)
 
+    def enter(self, command: str) -> None:
+        """Run a command of the operator's own on the host, and follow its advice."""
+        self.follow(self.host.add_data_option(command))
+
     def follow(self, command: str) -> None:
         """Run a command and the next steps that it prints, and check that it did no harm."""
         command = self._fill_in_placeholders(command)

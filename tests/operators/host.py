@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import asyncpg
 
 from keystead.admin.backup.status.continuous_status import summarize_continuous_backup
+from keystead.host.advice import format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.service_names import format_monitoring_address, read_module_list
 from keystead.transport.monitoring import read_reports_from_processes
@@ -118,8 +119,12 @@ class Host:
         report = summarize_continuous_backup(reports[""])
         return 0 if report is None else report.lag_seconds
 
+    def add_data_option(self, command: str) -> str:
+        """Name this host in a command that the operator types without having been advised to."""
+        return format_command(*shlex.split(command)[1:], data=self.data)
+
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run a command line that begins with ``keystead``. Without ``--data``, the environment names this host."""
+        """Run a command line that begins with ``keystead``. Nothing but its options names the host."""
         began = time.monotonic()
         result = subprocess.run(
             [*get_keystead_command(), *shlex.split(command)[1:]],
@@ -128,7 +133,7 @@ class Host:
             text=True,
             check=False,
             cwd=self.data.parent,
-            env={**os.environ, **self._build_environment(), "KEYSTEAD_DATA": str(self.data), "COLUMNS": "1000"},
+            env={**os.environ, **self._build_environment(), "COLUMNS": "1000"},
         )
         if not command.startswith(_READING_COMMANDS):
             # A backup command changes nothing that it would leave to a later upload.

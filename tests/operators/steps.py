@@ -53,10 +53,13 @@ class History:
         self.encrypt()
         self.encrypt()
         if command == MANUAL_BACKUPS:
-            self.host.run(CONTINUOUS_BACKUP.replace("TARGET", str(self.operator.target)))
+            self._run(CONTINUOUS_BACKUP.replace("TARGET", str(self.operator.target)))
             self.back_up()
         else:
-            self.operator.follow(command)
+            self.operator.enter(command)
+
+    def _run(self, command: str, *, check: bool = True):
+        return self.host.run(self.host.add_data_option(command), check=check)
 
     def encrypt(self) -> bytes:
         key = retry_until_success(self.host.kms.create_key)["KeyMetadata"]["KeyId"]
@@ -72,35 +75,35 @@ class History:
 
     def back_up(self) -> None:
         if self.is_automatic:
-            self.operator.follow("keystead backup now")
+            self.operator.enter("keystead backup now")
         else:
-            self.operator.follow(f"keystead backup --to {self.operator.choose_name('full')}.backup --with-root-slots")
+            self.operator.enter(f"keystead backup --to {self.operator.choose_name('full')}.backup --with-root-slots")
             wait_until(lambda: not self.host.read_status()["continuous_backup"]["needs_full_backup"])
 
     def replace_recovery_key(self) -> None:
         """The command advises a drill."""
         self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
-        self.operator.follow("keystead backup recipient replace --recovery-key recovery.key")
+        self.operator.enter("keystead backup recipient replace --recovery-key recovery.key")
 
     def add_recovery_key(self) -> None:
         self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
-        self.operator.follow("keystead backup recipient add --recovery-key recovery.key")
+        self.operator.enter("keystead backup recipient add --recovery-key recovery.key")
 
     def change_target(self) -> None:
         self.operator.target = self.operator.target.with_name(self.operator.choose_name("target"))
         self.operator.target.mkdir()
-        self.operator.follow(AUTOMATIC_BACKUPS if self.is_automatic else CONTINUOUS_BACKUP)
+        self.operator.enter(AUTOMATIC_BACKUPS if self.is_automatic else CONTINUOUS_BACKUP)
 
     def set_up_again(self) -> None:
         """Switch the backups off, and on again with a new stream key."""
-        self.operator.follow("keystead backup continuous --off")
+        self.operator.enter("keystead backup continuous --off")
         self.work()
-        self.operator.follow(AUTOMATIC_BACKUPS)
+        self.operator.enter(AUTOMATIC_BACKUPS)
 
     def rotate(self) -> None:
         self._shorten_rotations()
-        self.host.run("keystead rotation begin")
-        self.host.run("keystead rotation status --follow")
+        self._run("keystead rotation begin")
+        self._run("keystead rotation status --follow")
         self._wait_for_new_sessions()
         self.encrypt()
 
@@ -121,7 +124,7 @@ class History:
 
     def rotate_and_drop(self) -> None:
         command = self.operator.sign("keystead domain request change-parameters --retirement 1s")
-        result = self.host.run(command, check=False)
+        result = self._run(command, check=False)
         assert result.returncode == 0 or "parameters unchanged" in result.stderr
         self.rotate()
         # Only an automatic backup to another disk permits the drop.
@@ -132,7 +135,7 @@ class History:
         self.operator.follow(command)
 
     def _read_rotation_advice(self) -> list[str]:
-        lines = self.host.run("keystead rotation status").stdout.splitlines()
+        lines = self._run("keystead rotation status").stdout.splitlines()
         return find_commands("\n".join(line for line in lines if "to undo that" not in line))
 
     def _format_signature(self) -> str:
@@ -142,9 +145,9 @@ class History:
         modules = read_module_list(self.host.data)
         action = f"remove {modules[-1]}" if modules[2:] else "add"
         command = f"keystead module {action} {self._format_signature()}"
-        result = self.host.run(command, check=action != "add")
+        result = self._run(command, check=action != "add")
         if result.returncode:
-            self.host.run(command + re.findall(r" --fingerprint \S+", result.stderr)[0])
+            self._run(command + re.findall(r" --fingerprint \S+", result.stderr)[0])
 
     def take_snapshot(self) -> None:
         with self.stopped():

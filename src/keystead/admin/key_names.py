@@ -3,10 +3,10 @@
 import asyncio
 from contextlib import chdir
 from pathlib import Path
-from typing import Final
 
 from keystead import errors
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.host.advice import format_command
 from keystead.host.data_directory import DataDirectory, locate_repository
 from keystead.identifiers import (
     PARTITION,
@@ -21,11 +21,6 @@ from keystead.identifiers import (
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 
-_UNKNOWN_NAME_ADVICE: Final = (
-    "check the name with keystead key list; a deleted or shredded key has no name, so use its ID or ARN, "
-    "which keystead audit show --operation Keystead.ShredKey or --operation ScheduleKeyDeletion lists"
-)
-
 
 def resolve_key_name(data: Path, key: str) -> str:
     """Return the ID of the key that a name, an alias or an alias ARN stands for now; raises OperatorError.
@@ -36,7 +31,7 @@ def resolve_key_name(data: Path, key: str) -> str:
     alias = expand_key_name(key) if arn is None else arn.resource
     if not key or not alias.startswith(ALIAS_PREFIX) or not is_alias_name(alias):
         return key
-    advice = "use the key's ID or ARN, which keystead key list shows"
+    advice = f"use the key's ID or ARN, which {format_command('key', 'list')} shows"
     installation = DataDirectory(data).read_installation() if data.is_dir() else None
     if installation is None:
         raise errors.NotFoundError(f"cannot look up the name {key}: there is no installation in {data}", advice)
@@ -48,7 +43,12 @@ def resolve_key_name(data: Path, key: str) -> str:
     except (errors.RepositoryError, errors.Refusal) as error:
         raise errors.NotFoundError(f"cannot look up the name {key}: {error}", advice) from None
     if key_id is None:
-        raise errors.NotFoundError(f"no key of account {account} in {region} has the name {key}", _UNKNOWN_NAME_ADVICE)
+        shredded = format_command("audit", "show", "--operation", "Keystead.ShredKey")
+        raise errors.NotFoundError(
+            f"no key of account {account} in {region} has the name {key}",
+            f"check the name with {format_command('key', 'list')}; a deleted or shredded key has no name, "
+            f"so use its ID or ARN, which {shredded} or --operation ScheduleKeyDeletion lists",
+        )
     return key_id
 
 

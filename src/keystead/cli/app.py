@@ -43,8 +43,10 @@ from keystead.cli.options import (
     JsonOption,
     is_data_directory_named,
 )
+from keystead.cli.selection import read_selection
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
+from keystead.host.advice import Selection, complete_commands, select_installation
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_json, print_lines, print_message, stream_lines
@@ -276,12 +278,16 @@ def _arrange_help(root: TyperGroup) -> None:
 
 def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
+    selection = Selection()
     try:
         commands = build_cli(*arguments[:1])
         warn_about_ignored_options(commands, arguments)
-        commands(arguments)
+        selection = read_selection(commands, arguments)
+        with select_installation(selection):
+            commands(arguments)
     except OperatorError as error:
-        print_message(error.problem, error.next_step)
+        with select_installation(selection):
+            print_message(complete_commands(error.problem), complete_commands(error.next_step))
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
     except SystemExit as system_exit:
         return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)

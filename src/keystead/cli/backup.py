@@ -7,6 +7,7 @@ import typer
 
 from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_data_directory
 from keystead.errors import UsageError
+from keystead.host.advice import format_command
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 BackupFileArgument = Annotated[Path, typer.Argument(help="The backup file.")]
@@ -65,7 +66,7 @@ def backup(
     if to is None:
         raise UsageError(
             "no backup file was specified",
-            "specify one with --to, or set up automatic backups with keystead backup setup",
+            f"specify one with --to, or set up automatic backups with {format_command('backup', 'setup')}",
         )
     if encrypt_with is not None:
         from keystead.admin.backup.single import take_encrypted_backup

@@ -4,7 +4,7 @@ These are warnings and not errors, because scripts that pass such options must k
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import typer
 
@@ -49,25 +49,41 @@ def warn_about_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # 
         print_message(f"warning: {warning}")
 
 
-def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]:  # noqa: ANN401
-    """Yield the warnings for a command line. The parser reports invalid ones later."""
+class Level(NamedTuple):
+    """The part of a command line that belongs to one group or command."""
+
+    path: tuple[str, ...]
+    command: Any
+    values: Mapping[str, object]
+    typed: list[Any]
+    """The options in the order in which they were typed, with repetitions."""
+
+
+def parse_levels(root: Any, arguments: Sequence[str]) -> Iterator[Level]:  # noqa: ANN401
+    """Split a command line, without checking its values or running anything."""
     command, remaining = root, list(arguments)
-    path: list[str] = []
+    path: tuple[str, ...] = ()
     while command is not None:
         # A command remembers its help option, so the context needs the settings that name it.
         context = typer.Context(command, resilient_parsing=True, **root.context_settings)
-        _, remaining, order = command.make_parser(context).parse_args(remaining)
-        typed = [option for option in order if option.opts[0].startswith("-")]
+        values, remaining, order = command.make_parser(context).parse_args(remaining)
+        yield Level(path, command, values, [option for option in order if option.opts[0].startswith("-")])
+        name = remaining.pop(0) if remaining else ""
+        command = getattr(command, "commands", {}).get(name)
+        path += (name,)
+
+
+def find_ignored_options(root: Any, arguments: Sequence[str]) -> Iterator[str]:  # noqa: ANN401
+    """Yield the warnings for a command line. The parser reports invalid ones later."""
+    in_front: list[Any] = []
+    for path, command, _, typed in parse_levels(root, arguments):
+        yield from (f"{option.opts[0]} has no effect in front of {path[-1]}" for option in in_front)
         for option in dict.fromkeys(typed):
             if typed.count(option) > 1 and not option.multiple and not option.is_flag:
                 yield f"{option.opts[0]} was given {typed.count(option)} times, and only the last value is used"
         yield from _find_options_without_effect(" ".join(path), [option.opts[0] for option in typed])
-        name = remaining.pop(0) if remaining else ""
         is_also_a_command = bool(path) and getattr(command, "invoke_without_command", False)
-        command = getattr(command, "commands", {}).get(name)
-        if command is not None and is_also_a_command:
-            yield from (f"{option.opts[0]} has no effect in front of {name}" for option in typed)
-        path.append(name)
+        in_front = typed if is_also_a_command else []
 
 
 def _find_options_without_effect(command: str, typed: Sequence[str]) -> Iterator[str]:

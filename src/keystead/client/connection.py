@@ -12,52 +12,16 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from keystead import errors
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
     from keystead.client.profile import AwsProfile
-
-_CREDENTIALS_ERROR_AND_ADVICE: Final = (
-    errors.ForbiddenError,
-    "check the credentials, this computer's clock, and the region (--region, AWS_REGION or the profile's)",
-)
-_ERROR_AND_HINT_FOR_INVALID_KEY_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show KEY")
-_ERROR_AND_HINT_FOR_TRANSIENT_FAILURE: Final = (
-    errors.UnreachableError,
-    "check whether the change was made, and try again later. If it keeps failing, run keystead status on the host",
-)
-_ERROR_AND_HINT_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
-    "AccessDeniedException": (
-        errors.ForbiddenError,
-        "ask your administrator for that permission; see docs/how-to/users-and-roles.md",
-    ),
-    "NotFoundException": (errors.NotFoundError, "check the name and --region; keystead key list shows the keys"),
-    "DisabledException": (
-        errors.ForbiddenError,
-        "use keystead key enable, or keystead key reinstate if it is suspended",
-    ),
-    "KMSInvalidStateException": _ERROR_AND_HINT_FOR_INVALID_KEY_STATE,
-    "InvalidKeyUsageException": (
-        errors.ForbiddenError,
-        "use a key with the spec SYMMETRIC_DEFAULT to encrypt, and one with the usage SIGN_VERIFY to sign",
-    ),
-    "UnsupportedOperationException": (errors.ForbiddenError, "see the key's spec and origin with keystead key show"),
-    "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
-    "MalformedPolicyDocumentException": (errors.ForbiddenError, "correct the policy"),
-    "ValidationException": (errors.ForbiddenError, "correct the value that the message names"),
-    "UnrecognizedClientException": _CREDENTIALS_ERROR_AND_ADVICE,
-    "InvalidSignatureException": _CREDENTIALS_ERROR_AND_ADVICE,
-    "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
-    "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
-    "DependencyTimeoutException": _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE,
-    "KMSInternalException": _ERROR_AND_HINT_FOR_TRANSIENT_FAILURE,
-}
-"""For each error code of the service: the exception type, which sets the exit status, and the advice to print."""
 
 
 @contextmanager
@@ -66,10 +30,54 @@ def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
     try:
         yield create_client(options, user_agent="keystead")
     except errors.ServiceError as error:
-        kind, next_step = _ERROR_AND_HINT_BY_CODE.get(
-            error.code, (errors.OperatorError, "see docs/reference/errors.md")
-        )
+        kind, next_step = _explain_error_code(error.code)
         raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
+
+
+def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
+    """Return the exception type, which sets the exit status, and the advice to print."""
+    bad_credentials = (
+        errors.ForbiddenError,
+        "check the credentials, this computer's clock, and the region (--region, AWS_REGION or the profile's)",
+    )
+    show = format_command("key", "show", "KEY")
+    transient_failure = (
+        errors.UnreachableError,
+        (
+            "check whether the change was made, and try again later. "
+            f"If it keeps failing, run {format_command('status')} on the host"
+        ),
+    )
+    by_code: Mapping[str, tuple[type[errors.OperatorError], str]] = {
+        "AccessDeniedException": (
+            errors.ForbiddenError,
+            "ask your administrator for that permission; see docs/how-to/users-and-roles.md",
+        ),
+        "NotFoundException": (
+            errors.NotFoundError,
+            f"check the name and --region; {format_command('key', 'list')} shows the keys",
+        ),
+        "DisabledException": (
+            errors.ForbiddenError,
+            f"use {format_command('key', 'enable')}, or {format_command('key', 'reinstate')} if it is suspended",
+        ),
+        "KMSInvalidStateException": (errors.ForbiddenError, f"see the key's state with {show}"),
+        "InvalidKeyUsageException": (
+            errors.ForbiddenError,
+            "use a key with the spec SYMMETRIC_DEFAULT to encrypt, and one with the usage SIGN_VERIFY to sign",
+        ),
+        "UnsupportedOperationException": (errors.ForbiddenError, f"see the key's spec and origin with {show}"),
+        "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
+        "MalformedPolicyDocumentException": (errors.ForbiddenError, "correct the policy"),
+        "ValidationException": (errors.ForbiddenError, "correct the value that the message names"),
+        "UnrecognizedClientException": bad_credentials,
+        "InvalidSignatureException": bad_credentials,
+        "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
+        "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
+        "DependencyTimeoutException": transient_failure,
+        "KMSInternalException": transient_failure,
+    }
+    return by_code.get(code, (errors.OperatorError, "see docs/reference/errors.md"))
 
 
 def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient":
@@ -77,12 +85,12 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     from botocore.credentials import Credentials  # noqa: PLC0415 - see above
 
     from keystead.client.kms_client import KmsClient  # noqa: PLC0415
-    from keystead.client.profile import SETUP_ADVICE, AwsProfile  # noqa: PLC0415
+    from keystead.client.profile import AwsProfile, suggest_setup  # noqa: PLC0415
 
     profile = AwsProfile(options.profile)
     ca_bundle = profile.ca_bundle
     if profile.credentials is not None:
-        url, region = _require_configured_endpoint(profile, options, SETUP_ADVICE)
+        url, region = _require_configured_endpoint(profile, options, suggest_setup())
         credentials, version = profile.credentials, profile.choose_signature_version()
     elif sys.platform != "linux":
         raise errors.NotFoundError(
@@ -92,7 +100,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     else:
         from keystead.client.local_host import read_root_credentials  # noqa: PLC0415 - needs Linux
 
-        _require_unconfigured_profile(profile, SETUP_ADVICE)
+        _require_unconfigured_profile(profile, suggest_setup())
         is_named = options.data is not None or bool(os.environ.get("KEYSTEAD_DATA"))
         local, root = read_root_credentials(choose_data_directory(options), profile.endpoint, is_named=is_named)
         url, region = local.url, options.region or profile.environment_region or local.region
@@ -110,7 +118,7 @@ def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptio
     if options.data is not None and _read_local_url(options.data) != profile.endpoint:
         raise errors.UsageError(
             f"the configured AWS credentials are for {profile.endpoint}, not for {options.data}",
-            "omit --data, or switch to that directory with keystead env",
+            f"omit --data, or switch to that directory with {format_command('env')}",
         )
     region = options.region or profile.region
     if region is None:

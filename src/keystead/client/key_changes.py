@@ -18,6 +18,7 @@ from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.client.streams import read_file
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.primitives import owner_keys
@@ -119,7 +120,8 @@ def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.Serv
 
 def _build_name_taken_error(name: str) -> errors.OperatorError:
     return errors.ForbiddenError(
-        f"a key named {name} already exists", f"choose another name, or see it with keystead key show {name}"
+        f"a key named {name} already exists",
+        f"choose another name, or see it with {format_command('key', 'show', name)}",
     )
 
 
@@ -161,7 +163,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         "old backups can restore it until the operators drop the domain key, and those with root secrets even "
         "afterwards; see docs/how-to/shred-a-key.md"
     )
-    receipt = f"it has no name any more, so keep this for the receipt: keystead shred receipt {key_id}"
+    receipt = f"it has no name any more, so keep this for the receipt: {format_command('shred', 'receipt', key_id)}"
     return _print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
 
 
@@ -183,7 +185,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
             if error.code != "AccessDeniedException":
                 raise
             raise _build_permission_error(key, "suspend", error.message) from None
-    detail = f"to use it again: keystead key reinstate {shlex.quote(key)} --private-key FILE"
+    detail = f"to use it again: {format_command('key', 'reinstate', key, '--private-key', 'FILE')}"
     return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 

@@ -8,6 +8,7 @@ import msgspec
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.errors import ServiceError
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output import formatting
@@ -70,11 +71,15 @@ def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) ->
             table.add_row(names, report.state, report.spec, report.created.partition("T")[0], report.id)
         formatting.create_console().print(table)
     else:
-        print_message("no key matches" if words else "there are no keys yet; create one with keystead key create NAME")
+        print_message(
+            "no key matches"
+            if words
+            else f"there are no keys yet; create one with {format_command('key', 'create', 'NAME')}"
+        )
     if any(report.state == _ROLLED_BACK_STATE for report in reports):
         print_message(
             f"{_ROLLED_BACK_STATE}: the key cannot be used, because the database has lost changes to it",
-            "next: run keystead status on the host",
+            f"next: run {format_command('status')} on the host",
         )
     return ExitStatus.DONE
 

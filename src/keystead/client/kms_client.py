@@ -19,6 +19,7 @@ from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX
 from keystead.core.protocols.aws_query import decoding
 from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
+from keystead.host.advice import format_command
 from keystead.primitives.randomness import SystemRandomness
 
 _RESPONSE_TIMEOUT_SECONDS: Final = 30
@@ -146,7 +147,10 @@ class KmsClient:
                 advice = f"the service at {self.endpoint} does not use TLS: turn it on there, or correct the address"
             raise UnreachableError(str(error), advice) from None
         except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
-            advice = "check the address, and run keystead status on the host; in a trial, keystead up starts it"
+            advice = (
+                f"check the address, and run {format_command('status')} on the host; "
+                f"in a trial, {format_command('up')} starts it"
+            )
             raise UnreachableError(f"{self.endpoint} does not respond", advice) from None
         except exceptions.BotoCoreError:
             advice = "a requested change may still have been made: check before you retry"

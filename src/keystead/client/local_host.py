@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from keystead import errors
-from keystead.client.profile import SETUP_ADVICE
+from keystead.client.profile import suggest_setup
 from keystead.host import endpoint
 from keystead.host.safe_paths import require_own_directory
 from keystead.host.terminal import print_message
@@ -33,7 +33,7 @@ def read_root_credentials(
         endpoint.require_started_by_this_user(data)
     local, root = endpoint.read_endpoint_file(data), endpoint.read_credentials(data)
     if configured_url not in {None, local.url}:
-        raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {configured_url}", SETUP_ADVICE)
+        raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {configured_url}", suggest_setup())
     if root is None:
         raise errors.NotFoundError(
             f"the data directory {data} does not store an access key for the root user",

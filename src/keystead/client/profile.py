@@ -12,8 +12,8 @@ from botocore.session import Session
 
 from keystead.client.login.http_requests import require_secure_url
 from keystead.errors import ForbiddenError, NotFoundError
+from keystead.host.advice import format_command
 
-SETUP_ADVICE: Final = 'choose a configured --profile, or on the Keystead host run: eval "$(keystead env)"'
 _INSTANCE_CREDENTIAL_PROVIDERS: Final = ("iam-role", "container-role")
 """botocore's names for the credential providers that query the metadata services of EC2 and ECS."""
 _AWS_HOST_PATTERN: Final = re.compile(
@@ -55,7 +55,7 @@ class AwsProfile:
             self.credentials = session.get_credentials()
             """None if there are none. botocore renews them before they expire."""
         except (exceptions.BotoCoreError, OSError, ValueError) as error:
-            raise NotFoundError(f"cannot use the AWS profile: {error}", SETUP_ADVICE) from None
+            raise NotFoundError(f"cannot use the AWS profile: {error}", suggest_setup()) from None
         self.is_named: bool = session.profile is not None
         """Whether the user chose a profile, with an option or an environment variable."""
         # botocore ignores AWS_REGION, which version 2 of the AWS CLI and the other SDKs prefer.
@@ -100,3 +100,8 @@ class AwsProfile:
                 "to assume a role in Keystead, set AWS_ENDPOINT_URL_STS; see docs/how-to/assume-a-role.md",
             )
         require_secure_url(request.url)
+
+
+def suggest_setup() -> str:
+    """Return how to get credentials and an endpoint."""
+    return f'choose a configured --profile, or on the Keystead host run: eval "$({format_command("env")})"'

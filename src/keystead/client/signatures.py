@@ -16,6 +16,7 @@ from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
 from keystead.core.keys import specs
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.rich_console import create_transfer_progress_bar
@@ -101,7 +102,8 @@ def verify_offline(public_key_file: str, options: SignatureOptions) -> int:
         spec = public_keys.identify_signing_key_spec(public)
     except (errors.FormatError, ValueError):
         raise errors.ForbiddenError(
-            f"{public_key_file} is not a public key for signatures", "write one with: keystead key public KEY"
+            f"{public_key_file} is not a public key for signatures",
+            f"write one with: {format_command('key', 'public', 'KEY')}",
         ) from None
     algorithm = _choose_algorithm(specs.ALGORITHMS[spec][specs.SIGN_VERIFY], options.algorithm)
     with streams.open_source(options.source) as source:
@@ -132,7 +134,8 @@ def _describe_signing_key(client: KmsClient, key: str, algorithm: str | None) ->
     if metadata["KeyUsage"] != specs.SIGN_VERIFY:
         raise errors.ForbiddenError(
             f"the key {key} has the usage {metadata['KeyUsage']}, so it has no signatures",
-            "create a signing key: keystead key create NAME --spec ECC_NIST_P256 --usage SIGN_VERIFY",
+            f"create a signing key: "
+            f"{format_command('key', 'create', 'NAME', '--spec', 'ECC_NIST_P256', '--usage', 'SIGN_VERIFY')}",
         )
     return metadata["Arn"], _choose_algorithm(metadata["SigningAlgorithms"], algorithm)
 

@@ -24,7 +24,7 @@ _MAX_WRITE_DELAY_SECONDS: Final = 60
 
 def write_stamp(data: Path) -> None:
     """Record that this user has chosen ``data``, so that later commands may use it without ``--data``."""
-    if _has_valid_stamp(data):
+    if has_valid_stamp(data):
         return
     # A full disk must not keep the services from starting. The directory then has to be named.
     with suppress(OSError):
@@ -42,7 +42,7 @@ def hide_from_git(data: Path) -> None:
 
 def require_stamp(data: Path) -> None:
     """Raise ForbiddenError if a directory that the user did not name has contents that may be a stranger's."""
-    if _has_valid_stamp(data) or _was_started_before_stamps(data) or _is_unused(data):
+    if has_valid_stamp(data) or _was_started_before_stamps(data) or _is_unused(data):
         return
     option = f"--data {shlex.quote(str(data))}"
     raise ForbiddenError(
@@ -51,7 +51,8 @@ def require_stamp(data: Path) -> None:
     )
 
 
-def _has_valid_stamp(data: Path) -> bool:
+def has_valid_stamp(data: Path) -> bool:
+    """Return whether this user has chosen this very directory before."""
     try:
         status = (data / _LOCK_FILE).lstat()
         if not _is_own_file(status):

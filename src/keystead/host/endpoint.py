@@ -14,6 +14,7 @@ import msgspec
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import listener
+from keystead.host.advice import format_command
 from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
@@ -188,11 +189,10 @@ def should_store_credentials(data: Path) -> bool:
 def format_hint_to_add_identity_service(data: Path) -> str:
     """Return a hint with the command that requests approval for the identity service's signing key."""
     key = data / f"{locate_operator_key(IDENTITY_SERVICE)}.pub"
-    return (
-        f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} "
-        f"add-operator {IDENTITY_SERVICE} "
-        f"{shlex.quote(str(key))} --permission identify; see docs/how-to/identity-service.md"
+    command = format_command(
+        "domain", "request", "add-operator", IDENTITY_SERVICE, key, "--permission", "identify", data=data
     )
+    return f"have a quorum add its key: {command}; see docs/how-to/identity-service.md"
 
 
 def is_development_data_directory(data: Path) -> bool:
@@ -209,12 +209,7 @@ def is_development_data_directory(data: Path) -> bool:
 
 def suggest_new_access_key(data: Path) -> str:
     """Return a hint on how to get an access key. It is shown if the root user's key is not saved in ``data``."""
-    return f"use the one that you have, or make another: {format_principal_command('key root', data)}"
-
-
-def format_principal_command(arguments: str, data: Path) -> str:
-    """Return a ``keystead principal`` command line for a data directory."""
-    return f"keystead principal {arguments} --data {shlex.quote(str(data))}"
+    return f"use the one that you have, or make another: {format_command('principal', 'key', 'root', data=data)}"
 
 
 def build_client_environment(data: Path) -> dict[str, str]:
@@ -257,7 +252,8 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     except (FileNotFoundError, NotADirectoryError):
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
-            "start one with keystead up, or name its directory with --data; for production, see keystead init --help",
+            f"start one with {format_command('up')}, or name its directory with --data; "
+            "for production, see keystead init --help",
         ) from None
 
 

@@ -6,7 +6,6 @@ The rich library is imported lazily, because importing it would take a sixth of 
 import csv
 import io
 import re
-import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from keystead.core.printable import escape_formulas, escape_unprintable
 from keystead.errors import UsageError
-from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+from keystead.host.advice import format_command as format_command  # noqa: PLC0414 - commands import it from here
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -23,8 +22,6 @@ if TYPE_CHECKING:
 
 _MS_PER_UNIT: Final = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 _DURATION_PATTERN: Final = re.compile(r"([0-9]{1,9})\s*(ms|s|min|h|d)")
-_COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
-"""This command takes its options before its subcommand."""
 
 
 def format_time(milliseconds: int) -> str:
@@ -52,20 +49,6 @@ def parse_duration(text: str) -> int:
     if match is None:
         raise UsageError(f"{text!r} is not a duration", "use a number followed by ms, s, min, h or d, such as 12h")
     return int(match[1]) * _MS_PER_UNIT[match[2]]
-
-
-def format_command(*words: object, data: Path = DEFAULT_DATA_DIRECTORY) -> str:
-    """Return a ``keystead`` command line, quoted for a shell.
-
-    ``--data`` is left out for the default data directory.
-    """
-    data_option = () if data == DEFAULT_DATA_DIRECTORY else ("--data", data)
-    index = (
-        len(_COMMAND_WITH_LEADING_OPTIONS)
-        if words[: len(_COMMAND_WITH_LEADING_OPTIONS)] == _COMMAND_WITH_LEADING_OPTIONS
-        else len(words)
-    )
-    return shlex.join(map(str, ("keystead", *words[:index], *data_option, *words[index:])))
 
 
 def format_start_command(data: Path) -> str:

@@ -35,7 +35,7 @@ from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refus
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
 from keystead.identifiers import is_key_id, parse_arn
-from keystead.output.formatting import format_time, parse_duration
+from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.services.archiver.archives import Archive
 
 _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
@@ -460,7 +460,8 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
     arn = parse_arn(options.key)
     if options.key and not is_key_id(options.key) and (arn is None or not arn.resource.startswith("key/")):
         raise UsageError(
-            f"{options.key!r} is not a key ID or ARN", "use a name, ID or ARN that keystead key list shows"
+            f"{options.key!r} is not a key ID or ARN",
+            f"use a name, ID or ARN that {format_command('key', 'list')} shows",
         )
     if options.operation and not _is_audited_operation(options.operation):
         raise UsageError(
@@ -514,7 +515,8 @@ def _parse_head_digest(text: str) -> bytes:
     if len(digest) != blocks.DIGEST_BYTES:
         raise UsageError(
             f"{text!r} is not a valid digest for --head",
-            "copy the 64 hexadecimal digits that 'keystead audit verify' prints for the newest block of a trail",
+            f"copy the 64 hexadecimal digits that {format_command('audit', 'verify')} prints "
+            "for the newest block of a trail",
         )
     return digest
 

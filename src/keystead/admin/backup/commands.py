@@ -23,6 +23,7 @@ from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
 from keystead.host import service_names
+from keystead.host.advice import complete_commands
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
@@ -62,7 +63,7 @@ _KEYS_MISSING_FROM_BACKUP_SQL: Final = """
 """Compares IDs and versions only, because re-encrypting a key under another domain key changes its stored bytes."""
 _NO_ROOT_SLOTS_WARNING = (
     "the backup has no root slots: before you start, copy each module's root-slot files next to its module.sealed, or "
-    "if they are lost, use a recovery member: keystead recovery begin"
+    "if they are lost, use a recovery member: {command}"
 )
 _CREDENTIALS_WARNING = (
     "the backup contains unencrypted access and operator keys: anyone who has it can act as the root user, an "
@@ -70,7 +71,7 @@ _CREDENTIALS_WARNING = (
 )
 _OBJECT_BACKUP_DOCS_HINT: Final = "see docs/how-to/store-objects.md"
 _CONTINUOUS_BACKUP_OFF_WARNING: Final = (
-    "continuous backup is off on the restored host: once the host is running, run keystead backup setup"
+    "continuous backup is off on the restored host: once the host is running, run {command}"
 )
 _REQUIRED_SERVICES: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -373,7 +374,8 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
     warn_about_retired_domain_keys(summary.manifest, summary.state)
-    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    no_root_slots = _NO_ROOT_SLOTS_WARNING.format(command=format_command("recovery", "begin", data=data))
+    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else no_root_slots)
     if not dry_run:
         restore_to_directory(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE_DIRECTORY
@@ -383,7 +385,8 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         if any(
             PurePosixPath(file.path).name == state_files.REPLAY_START_POSITION_FILE for file in summary.manifest.files
         ):
-            print_message(f"{_CONTINUOUS_BACKUP_OFF_WARNING}. To restore later changes too, use --changes-from")
+            warning = _CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup"))
+            print_message(f"{warning}. To restore later changes too, use --changes-from")
         print_message(f"restored; next: {format_start_command(data)}")
     return ExitStatus.DONE
 
@@ -403,10 +406,11 @@ def restore_with_continuous_backup(
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
     warn_about_retired_domain_keys(summary.manifest, summary.state)
-    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    no_root_slots = _NO_ROOT_SLOTS_WARNING.format(command=format_command("recovery", "begin", data=data))
+    warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else no_root_slots)
     if not dry_run:
         print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
-        print_message(_CONTINUOUS_BACKUP_OFF_WARNING)
+        print_message(_CONTINUOUS_BACKUP_OFF_WARNING.format(command=format_command("backup", "setup")))
         print_message(f"restored; next: {format_start_command(data)}")
     return ExitStatus.DONE
 
@@ -423,7 +427,7 @@ def _print_replay_report(changes: ReplayReport) -> None:
 def warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
     """If the backup has keys under a retired (no longer usable) domain key, print how to make them usable again."""
     for problem, next_step in report_unreadable_keys([bytes.fromhex(key) for key in manifest.domain_keys], state):
-        print_message(f"{problem}; to use them, once keystead runs: {next_step}")
+        print_message(f"{problem}; to use them, once keystead runs: {complete_commands(next_step)}")
 
 
 def _describe_root_secrets(manifest: Manifest, state: DomainState) -> None:

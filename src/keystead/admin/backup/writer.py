@@ -27,6 +27,7 @@ from keystead.core.domain.backup_secrets import list_recovery_members
 from keystead.core.domain.state import DomainState
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
 from keystead.host import open_directories, service_names
+from keystead.host.advice import format_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, Installation
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
@@ -154,7 +155,7 @@ def _write_backup(
 ) -> WriterReport:
     keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
     if not keys.recipients:
-        raise NotFoundError("backups have no recipient", "run keystead backup setup")
+        raise NotFoundError("backups have no recipient", f"run {format_command('backup', 'setup')}")
     root_secrets = includes_root_secrets(keys, create.verify_domain(data, installation.domain))
     with create_scratch(data / recovery_keys.WRITER_DIRECTORY) as copy:
         with os.fdopen(os.open(copy.database, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb") as file:

@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
+from keystead.host.advice import format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
@@ -31,7 +32,7 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
     if source.domain is None:
         raise UsageError(
             "the domain's id is needed to verify the files in --domain-directory",
-            "specify the id with --domain; to look it up, run 'keystead domain show' on a Keystead host",
+            f"specify the id with --domain; to look it up, run {format_remote_command('domain', 'show')} on the host",
         )
     return _verify_documents(source.directory, _parse_domain_id(source.domain))
 
@@ -60,7 +61,10 @@ def _parse_domain_id(digits: str) -> DomainId:
     except ValueError:
         domain = b""
     if len(digits) != _DOMAIN_ID_HEX_DIGITS or len(domain) * 2 != _DOMAIN_ID_HEX_DIGITS:
-        raise UsageError(f"{digits!r} is not a domain id", "use the 64 hexadecimal digits from keystead domain show")
+        raise UsageError(
+            f"{digits!r} is not a domain id",
+            f"use the 64 hexadecimal digits from {format_remote_command('domain', 'show')} on the host",
+        )
     return DomainId(domain)
 
 

@@ -85,7 +85,8 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
         return
     one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
-        f"this request removes {len(removal.operators)} services, but until you run 'keystead upgrade finish' "
+        f"this request removes {len(removal.operators)} services, "
+        f"but until you run {format_command('upgrade', 'finish')} "
         f"one request can remove at most {MAX_OPERATORS_PER_HOST}",
         f"first: {_format_recovery_command(state, removal.members, data)}; then {one_by_one}"
         if removal.lost

@@ -10,6 +10,7 @@ from keystead.core.protocols.coordination import InstalledDomainVersion, sign_re
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import DeviceUnavailable, ForbiddenError, NotExportable, PeerUnavailable, Refusal
 from keystead.host import service_names, system, terminal
+from keystead.host.advice import format_command
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork
@@ -35,8 +36,8 @@ def install_request_file(
     except Refusal as refusal:
         raise ForbiddenError(
             f"the request cannot be installed: {refusal}",
-            "run 'keystead operator gather' to see who has signed, and 'keystead domain history' to see whether "
-            "the domain has changed",
+            f"run {format_command('operator', 'gather')} to see who has signed, "
+            f"and {format_command('domain', 'history')} to see whether the domain has changed",
         ) from None
     return install_approved_request(data, approved, submitter, module, as_json=as_json)
 
@@ -57,11 +58,13 @@ def install_approved_request(
         if isinstance(change, change_request.DiscardDamagedKeys):
             asyncio.run(coordinator_client.remove_damaged_key_data(network, coordinator, encoded))
             report = {"discarded": [damaged.key for damaged in change.keys]}
-            line = "the damaged parts are discarded; keystead rotation status shows how the rotation continues"
+            command = format_command("rotation", "status")
+            line = f"the damaged parts are discarded; {command} shows how the rotation continues"
         elif isinstance(change, change_request.AbandonPendingDomainToken):
             version = asyncio.run(coordinator_client.abandon_pending_domain_token(network, coordinator, encoded))
             report = {"given_up": version}
-            line = f"version {version} is abandoned; keystead domain status shows when all members have released it"
+            command = format_command("domain", "status")
+            line = f"version {version} is abandoned; {command} shows when all members have released it"
         else:
             version = asyncio.run(
                 _install_token(encoded, key, peers.list_local_modules() if module is None else [module])
@@ -70,7 +73,8 @@ def install_approved_request(
             line = f"version {version} is installed at every member"
     except (PeerUnavailable, Refusal) as error:
         raise terminal.choose_error_type(error)(
-            f"the change was not installed: {error}", "keystead domain status shows which members are missing"
+            f"the change was not installed: {error}",
+            f"{format_command('domain', 'status')} shows which members are missing",
         ) from None
     if as_json:
         terminal.print_json(report)

@@ -98,7 +98,9 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
     _chdir_to_data_directory(source.data)
     names = read_module_list(Path())
     if name not in names:
-        raise errors.NotFoundError(f"there is no module {name} on this host", "keystead status lists the modules")
+        raise errors.NotFoundError(
+            f"there is no module {name} on this host", f"{format_command('status')} lists the modules"
+        )
     write_module_list(Path(), [other for other in names if other != name])
     print_message(f"the running keystead will stop {name}; its files stay in {source.data / name}")
     return ExitStatus.DONE

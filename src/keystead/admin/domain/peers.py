@@ -12,6 +12,7 @@ from keystead.core.domain import change_request, offer, state
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, NoDomain, NotAMember, NotFoundError, PeerUnavailable, RepositoryError
+from keystead.host.advice import format_command
 from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address, read_module_list
@@ -26,7 +27,6 @@ from keystead.transport.modules import module_client
 
 T = TypeVar("T", bound=messages.Response)
 
-_DAMAGED_KEYS_ADVICE: Final = "keystead rotation status lists the keys with damaged records"
 _SELECT_KEY_OWNER: Final = "SELECT region, account FROM keys WHERE key_id = ?"
 _OFFLINE_MODULE_ADDRESS_PREFIX: Final = "file:"
 """An offline module's address is this prefix followed by the path of a file that contains its response."""
@@ -102,7 +102,7 @@ class LocalServicesClient:
                 continue
             if result.key is not None and not result.versions:
                 raise NotFoundError(
-                    f"{result.key} is not damaged, so there is nothing to discard", _DAMAGED_KEYS_ADVICE
+                    f"{result.key} is not damaged, so there is nothing to discard", _suggest_listing_damaged_keys()
                 )
             return change_request.DamagedKey(result.key or arn, result.versions)
         raise PeerUnavailable("none of this host's security modules responded")
@@ -154,9 +154,13 @@ async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyReco
     except RepositoryError as error:
         raise PeerUnavailable(f"cannot read the key repository: {error}") from None
     if not owners or record is None:
-        raise NotFoundError(f"there is no key {key_id}", _DAMAGED_KEYS_ADVICE)
+        raise NotFoundError(f"there is no key {key_id}", _suggest_listing_damaged_keys())
     region, account = owners[0]
     return key_arn(region, account, key_id), replace(record, attachments={})
+
+
+def _suggest_listing_damaged_keys() -> str:
+    return f"{format_command('rotation', 'status')} lists the keys with damaged records"
 
 
 def list_local_modules() -> list[str]:

@@ -88,9 +88,11 @@ def request_change(
     try:
         change = build_change(domain.state, peers.LocalServicesClient(source.data))
     except FormatError as error:
-        raise NotFoundError(str(error), "run 'keystead domain show' to list names and ids") from None
+        raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
     except Refusal as refusal:
-        raise ForbiddenError(str(refusal), "run 'keystead domain show' to see the state of the domain") from None
+        raise ForbiddenError(
+            str(refusal), f"run {format_command('domain', 'show')} to see the state of the domain"
+        ) from None
     except PeerUnavailable as error:
         raise UnreachableError(
             str(error), "check that the modules and the coordinator are running, and read their logs"
@@ -115,7 +117,7 @@ def request_host_removal(
             domain.state, history, names, also, lost=lost, loses_keys=loses_keys
         )
     except FormatError as error:
-        raise NotFoundError(str(error), "run 'keystead domain show' to list names and ids") from None
+        raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
     level = read_data_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
     host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)

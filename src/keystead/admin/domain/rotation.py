@@ -13,9 +13,10 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
+from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
-from keystead.output.formatting import create_console, format_elapsed, style_text
+from keystead.output.formatting import create_console, format_command, format_elapsed, style_text
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 
@@ -115,8 +116,8 @@ def build_rotation_report(status: RotationStatus) -> RotationReport:
         seconds_left=status.seconds_left,
         old=[domain_key.hex() for domain_key in status.old],
         new=None if status.new is None else status.new.hex(),
-        obstacles=list(status.obstacles),
-        trouble=status.trouble,
+        obstacles=list(map(complete_commands, status.obstacles)),
+        trouble=complete_commands(status.trouble),
         uses=[
             DomainKeyUsageReport(count.domain_key.hex(), count.operations, count.refusals) for count in status.counts
         ],
@@ -127,9 +128,11 @@ def print_rotation(report: RotationReport) -> None:
     """Print the report in human-readable form."""
     console = create_console()
     if not report.number:
-        console.print("no domain key has been rotated yet; next: keystead rotation begin")
+        console.print(f"no domain key has been rotated yet; next: {format_command('rotation', 'begin')}")
         return
-    paused = style_text(", paused; to continue: keystead rotation resume" if report.paused else "", "yellow")
+    paused = style_text(
+        f", paused; to continue: {format_command('rotation', 'resume')}" if report.paused else "", "yellow"
+    )
     console.print(f"rotation {report.number} ({report.cause}): {report.stage}", paused, sep="")
     console.print(f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}")
     if report.left_behind:
@@ -141,7 +144,7 @@ def print_rotation(report: RotationReport) -> None:
             console.print(
                 style_text("refused", "yellow"),
                 f"   {usage.refusals} requests, because the domain key is retired; "
-                f"to undo that: keystead domain request reinstate-domain-key {usage.domain_key}",
+                f"to undo that: {format_command('domain', 'request', 'reinstate-domain-key', usage.domain_key)}",
             )
     _print_domain_key_destruction_advice(report)
 
@@ -153,7 +156,9 @@ def _print_domain_key_destruction_advice(report: RotationReport) -> None:
         console.print(f"before the drop: {obstacle}")
     if report.stage == RotationStage.RETIRED.name.lower() and not report.obstacles:
         for key in report.old:
-            console.print(f"nothing needs the old domain key; next: keystead domain request drop-domain-key {key}")
+            console.print(
+                f"nothing needs the old domain key; next: {format_command('domain', 'request', 'drop-domain-key', key)}"
+            )
 
 
 def _format_rate(report: RotationReport) -> str:
@@ -190,4 +195,6 @@ def _call_coordinator(request: Coroutine[Any, Any, RotationStatus]) -> RotationS
             "check that Keystead is running, or read the coordinator's log",
         ) from None
     except Refusal as refusal:
-        raise ForbiddenError(str(refusal), "run 'keystead rotation status' to see the state of the rotation") from None
+        raise ForbiddenError(
+            str(refusal), f"run {format_command('rotation', 'status')} to see the state of the rotation"
+        ) from None

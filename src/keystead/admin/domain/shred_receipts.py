@@ -19,7 +19,7 @@ from keystead.core.protocols.module_session.messages import ShreddingReceiptResp
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId, is_key_id
-from keystead.output.formatting import create_console, format_time, style_text
+from keystead.output.formatting import create_console, format_command, format_time, style_text
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
@@ -51,7 +51,8 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     if expand_key_name(shredded_key).startswith(ALIAS_PREFIX) and is_key_id(key_id):
         raise errors.ForbiddenError(
             f"{shredded_key} is the name of key {key_id}, which is not shredded, because shredding removes all names",
-            "use the ID or ARN of a shredded key, from keystead audit show --operation Keystead.ShredKey",
+            f"use the ID or ARN of a shredded key, "
+            f"from {format_command('audit', 'show', '--operation', 'Keystead.ShredKey')}",
         )
     target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
     operator = signing.load_human_operator_key(data, key)
@@ -146,7 +147,7 @@ def _combine_responses(
     if len(bodies) != 1:
         raise errors.ForbiddenError(
             "the members have different versions of the domain",
-            "wait until keystead domain status shows no change in progress, then try again",
+            f"wait until {format_command('domain', 'status')} shows no change in progress, then try again",
         )
     return bodies.pop(), [
         SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()

@@ -137,7 +137,7 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
     ]
     print_message(
         "not listed: the root user, and what key policies and grants allow",
-        *(f"{arn} has other policies; see keystead principal show" for arn in others),
+        *(f"{arn} has other policies; see {format_command('principal', 'show')}" for arn in others),
     )
     return ExitStatus.DONE
 
@@ -214,7 +214,9 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
     granted = dict(_choose_jobs_for_key(key, key_jobs, lookup) for key in options.keys)
     for job in key_jobs:
         if not any(job in jobs for jobs in granted.values()):
-            raise errors.UsageError(f"none of the keys can {job}", "see their usage with keystead key show")
+            raise errors.UsageError(
+                f"none of the keys can {job}", f"see their usage with {format_command('key', 'show')}"
+            )
     return granted | ({ALL_KEYS: account_jobs} if account_jobs else {})
 
 

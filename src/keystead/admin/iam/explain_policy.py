@@ -22,6 +22,7 @@ from keystead.core.policy import compiled, condition_keys, document, explanation
 from keystead.core.policy.grants import ContextConstraint, Grant
 from keystead.core.policy.principals import Principal, build_principal, parse_grant_principal
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, ServiceError, UsageError
+from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import parse_arn
@@ -170,7 +171,9 @@ def _find_identity_and_session_name(identities: Identities, name: str) -> tuple[
     for identity in identities:
         if identity.name == (session["account"] or identities[0].account, "role", session["role"]):
             return identity, session["name"]
-    raise NotFoundError(f"the role of the session {name} is not registered", "see keystead principal list")
+    raise NotFoundError(
+        f"the role of the session {name} is not registered", f"see {format_command('principal', 'list')}"
+    )
 
 
 def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:

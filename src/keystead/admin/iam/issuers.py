@@ -27,7 +27,7 @@ from keystead.host.config import production
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import AccountId
-from keystead.output.formatting import create_console, create_table, format_multiline_cell
+from keystead.output.formatting import create_console, create_table, format_command, format_multiline_cell
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 
@@ -188,7 +188,7 @@ def _describe_next_fetch(url: str, samples: Sequence[Sample]) -> str:
     if fetch_report.KEY_DOWNLOADS_DISABLED_REPORT in samples:
         return f"warning: {fetch_report.explain_how_to_supply_issuer_keys(url)}"
     when = "within seconds" if samples else "once Keystead runs with --issuer-host"
-    return f"the fetcher requests its keys {when}: see the result in keystead principal issuer list"
+    return f"the fetcher requests its keys {when}: see the result in {format_command('principal', 'issuer', 'list')}"
 
 
 def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:

@@ -12,6 +12,7 @@ from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredent
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.core.identities.session import MIN_SESSION_SECONDS
+from keystead.host.advice import format_command
 from keystead.host.endpoint import read_endpoint_file
 
 
@@ -56,7 +57,8 @@ class KeyLookup:
         except errors.ServiceError as error:
             if error.code == "NotFoundException":
                 raise errors.NotFoundError(
-                    f"there is no key {key} in {self.region}", "check the name and --region with keystead key list"
+                    f"there is no key {key} in {self.region}",
+                    f"check the name and --region with {format_command('key', 'list')}",
                 ) from None
             raise errors.ForbiddenError(
                 f"cannot look up the key {key}: {error}",

@@ -26,6 +26,7 @@ from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.advice import complete_commands
 from keystead.host.service_user import act_as_owner
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
@@ -176,7 +177,7 @@ def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
                 ],
             ):
                 endpoint.write_credentials(directory, endpoint.RootCredentials(key.id, key.secret.decode()))
-            print_message("keystead env now prints this key")
+            print_message(f"{format_command('env')} now prints this key")
     return _print_key(key, as_json=as_json)
 
 
@@ -211,8 +212,9 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
             raise errors.ForbiddenError(
-                "this access key is still in use: clients get it from 'keystead env'",
-                "first create a new access key for the root user by running 'keystead principal key root'",
+                f"this access key is still in use: clients get it from {format_command('env')}",
+                f"first create a new access key for the root user by running "
+                f"{format_command('principal', 'key', 'root')}",
             )
         credentials.replace_identities(remaining)
     if as_json:
@@ -325,7 +327,8 @@ def find_trust_problems(identity: principals.Identity, issuers: Issuers) -> list
     """Return a warning for each statement of a role's trust policy that names a provider but can match no token."""
     if not identity.trust:
         return []
-    return list(find_provider_problems(parse_policy(identity.trust, PolicyKind.TRUST), identity.account, issuers))
+    problems = find_provider_problems(parse_policy(identity.trust, PolicyKind.TRUST), identity.account, issuers)
+    return list(map(complete_commands, problems))
 
 
 def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocument]]]:
@@ -431,7 +434,7 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
     if not directory.is_dir():
         raise errors.NotFoundError(
             f"there is no Keystead installation in {data}",
-            "start one with keystead up, or name its data directory with --data",
+            f"start one with {format_command('up')}, or name its data directory with --data",
         )
     sealed = directory / format_sealed_file_name(IDENTITY_STORE_NAME)
     # Check the owner of the file if it exists, because the directory may belong to root, as container volumes do.

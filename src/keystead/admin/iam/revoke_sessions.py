@@ -13,6 +13,7 @@ from keystead.core.identities.principals import find_identity
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import NotFoundError, UsageError
+from keystead.host.advice import format_command
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
@@ -64,7 +65,9 @@ def _report_unknown_session(data: Path, name: str, now: int) -> None:
     if name.endswith("|") or _has_recorded_session(data, name, now - MAX_SESSION_DURATION_MS):
         return
     problem = f"the revocation is stored, but this host's audit trail shows no recent session of {name}"
-    advice = "check the spelling: keystead audit show --json prints each session's accessKeyId and origin"
+    advice = (
+        f"check the spelling: {format_command('audit', 'show', '--json')} prints each session's accessKeyId and origin"
+    )
     if not find_shared_database(data):
         raise NotFoundError(problem, advice)
     print_message(f"warning: {problem}. Unless another host issued it, {advice}")
@@ -92,7 +95,8 @@ def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
     if has_subject and not name.startswith(("arn:", "user/", "role/")):
         if all(known.name != issuer for known in stored.issuers):
             raise NotFoundError(
-                f"there is no issuer {issuer}", "give its name, not its URL: see keystead principal issuer list"
+                f"there is no issuer {issuer}",
+                f"give its name, not its URL: see {format_command('principal', 'issuer', 'list')}",
             )
         return name
     if name.startswith("ASIA"):
@@ -103,7 +107,8 @@ def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
         if not any(name in (known.unique_id, *[key.id for key in known.keys]) for known in stored.identities):
             raise NotFoundError(
                 f"there is no access key, user or role with the id {name}",
-                "see keystead principal list --json; if it was deleted, its sessions are already invalid",
+                f"see {format_command('principal', 'list', '--json')}; "
+                "if it was deleted, its sessions are already invalid",
             )
         return name
     return find_identity(stored.identities, name).unique_id

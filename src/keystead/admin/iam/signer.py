@@ -6,6 +6,7 @@ import msgspec
 
 from keystead.admin.iam.principals import register_signer_key
 from keystead.core.identities.signer_public_key import format_signer_public_key
+from keystead.host.advice import format_command
 from keystead.host.terminal import print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.primitives.client_key_derivation import derive_public_key
@@ -36,7 +37,8 @@ def create_asymmetric_access_key(name: str, data: Path, *, as_json: bool) -> int
         register_signer_key(data, name, public_key_text)
         registration_note = f"{name} can use this access key"
     else:
-        registration_note = f"have an operator register it: keystead principal key user/NAME --public {public_key_text}"
+        command = format_command("principal", "key", "user/NAME", "--public", public_key_text)
+        registration_note = f"have an operator register it: {command}"
     condition = msgspec.json.encode({"StringEquals": {"keystead:SignedWith": digest}}).decode()
     print_message(
         registration_note,

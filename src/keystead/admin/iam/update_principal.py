@@ -25,6 +25,7 @@ from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import PolicyKind
 from keystead.host import system
+from keystead.host.advice import format_command
 from keystead.host.terminal import confirm, is_interactive, print_message
 
 _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
@@ -93,7 +94,7 @@ def put_principal(
         if not confirm("Remove these?"):
             raise errors.ForbiddenError(
                 "you did not confirm removing these settings, so the principal was not changed",
-                f"to change only some fields, use keystead principal update {name}",
+                f"to change only some fields, use {format_command('principal', 'update', name)}",
             )
         accepted = removed
 
@@ -116,7 +117,9 @@ def _require_fields(identity: Identity, removed_fields: tuple[str, ...]) -> None
     """Raise NotFoundError if there is nothing to remove, since the setting that was meant would then stay."""
     for field in removed_fields:
         if not any(getattr(identity, name) for name in _VALUES_THAT_CLEAR_EACH_SETTING[field]):
-            raise errors.NotFoundError(f"{identity.arn} has no {field}", f"see keystead principal show {identity.arn}")
+            raise errors.NotFoundError(
+                f"{identity.arn} has no {field}", f"see {format_command('principal', 'show', identity.arn)}"
+            )
 
 
 def list_removals(before: Identity, after: Identity) -> Iterator[str]:
@@ -188,7 +191,7 @@ def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[st
     present = set(map(fold_case, identity.tags))
     for key in removed:
         if fold_case(key) not in present:
-            raise errors.NotFoundError(f"{identity.arn} has no tag {key}", "see keystead principal list")
+            raise errors.NotFoundError(f"{identity.arn} has no tag {key}", f"see {format_command('principal', 'list')}")
     replaced = set(map(fold_case, (*added, *removed)))
     remaining = {key: value for key, value in identity.tags.items() if fold_case(key) not in replaced}
     return replace(identity, tags={**remaining, **added})

@@ -23,7 +23,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Operator
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import create_console, create_table, print_fields
+from keystead.output.formatting import create_console, create_table, format_command, print_fields
 from keystead.persistence import kmip_index
 from keystead.persistence.engine import open_database_context
 from keystead.primitives.certificates import extract_certificates, has_rsa_key
@@ -97,7 +97,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         if not is_renewal:
             identities = _prepare_user(credentials, arn, now)
         elif not principals.find_identity(identities, arn).certificates:
-            raise NotFoundError(f"{arn} has no certificate to renew", "use keystead kmip add-client")
+            raise NotFoundError(f"{arn} has no certificate to renew", f"use {format_command('kmip', 'add-client')}")
         identities = client_certificates.add_certificate(identities, arn, certificate, now)
         _reject_conflicting_certificate(identities, certificate)
         credentials.replace_identities(identities)
@@ -121,7 +121,7 @@ def restore_policy(data: Path, name: str, *, as_json: bool) -> int:
     with lock_identity_store(data, "kmip-restore-policy") as credentials:
         user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
         if not user.certificates:
-            raise NotFoundError(f"{user.arn} is not a KMIP client", "use keystead kmip add-client")
+            raise NotFoundError(f"{user.arn} is not a KMIP client", f"use {format_command('kmip', 'add-client')}")
         policies = user.inline_policies | {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS}
         credentials.replace_identities(_put_policies(credentials.identities, user, policies))
     if as_json:
@@ -219,7 +219,9 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     user = known[0] if known else Identity(arn, credentials.generate_id(prefix), created=now)
     client_certificates.require_identity_is_iam_user(user)
     if user.certificates:
-        raise ForbiddenError(f"{arn} is already a KMIP client", "to add another certificate, run 'keystead kmip renew'")
+        raise ForbiddenError(
+            f"{arn} is already a KMIP client", f"to add another certificate, run {format_command('kmip', 'renew')}"
+        )
     # An existing policy of that name stays, because an operator may have narrowed it.
     return _put_policies(identities, user, {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS} | user.inline_policies)
 
@@ -275,7 +277,9 @@ def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Itera
 def _parse_fingerprint(text: str) -> bytes:
     digits = text.replace(":", "").lower()  # OpenSSL prints capitals and colons
     if _FINGERPRINT_PATTERN.fullmatch(digits) is None:
-        raise UsageError(f"{text!r} is not a SHA-256 fingerprint", "copy it from keystead kmip list-clients")
+        raise UsageError(
+            f"{text!r} is not a SHA-256 fingerprint", f"copy it from {format_command('kmip', 'list-clients')}"
+        )
     return bytes.fromhex(digits)
 
 
@@ -307,7 +311,10 @@ def _print_missing_certificates(data: Path, server: ServerDescription, chain: by
     if not has_root_in_chain(chain):
         print_message(f"if the client needs {BUNDLE_FILE}, append the certificates of the CA that issued its own")
     if has_rsa_key(chain) and not has_rsa_key(server.certificate) and not read_rsa_certificate(data):
-        print_message("if the client cannot use ECDSA, have it trust the output of keystead kmip add-rsa-certificate")
+        print_message(
+            f"if the client cannot use ECDSA, "
+            f"have it trust the output of {format_command('kmip', 'add-rsa-certificate')}"
+        )
 
 
 def _print_existing_objects(data: Path, user: Identity) -> None:
@@ -317,12 +324,13 @@ def _print_existing_objects(data: Path, user: Identity) -> None:
         async with open_database_context(locate_repository(data)) as database:
             return await kmip_index.count_objects(database, user.arn, with_destroyed=False)
 
-    remedy = f"if that is not intended, run keystead kmip revoke {user.arn} --all"
+    remedy = f"if that is not intended, run {format_command('kmip', 'revoke', user.arn, '--all')}"
     try:
         count = asyncio.run(count_objects())
     except (OSError, OperatorError, RepositoryError):
         print_message(
-            f"the client gets any objects that belong to the name {user.name[2]}, which keystead key list shows"
+            f"the client gets any objects that belong to the name {user.name[2]}, "
+            f"which {format_command('key', 'list')} shows"
         )
         return
     if count:
@@ -337,5 +345,5 @@ def _print_next_steps(user: Identity, added: ClientCertificate, server: ServerDe
     if any(certificate != added for certificate in user.certificates):
         print_message(
             "the client's other certificates stay valid; once it uses the new one: "
-            f"keystead kmip revoke {user.name[2]} --fingerprint OLD"
+            f"{format_command('kmip', 'revoke', user.name[2], '--fingerprint', 'OLD')}"
         )

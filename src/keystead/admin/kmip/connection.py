@@ -13,6 +13,7 @@ from keystead.core.kmip.constants import Operation, Reason, Tag
 from keystead.core.kmip.messages import SUPPORTED_KMIP_VERSIONS, V1_0, V1_1, Version
 from keystead.core.kmip.ttlv import Item
 from keystead.errors import KmipError, NotFoundError, UnreachableError, UsageError
+from keystead.host.advice import format_remote_command
 from keystead.host.config.schema import KMIP_PORT
 
 _TIMEOUT_SECONDS: Final = 60.0
@@ -71,8 +72,9 @@ class KmipConnection:
                 if not was_connected:  # some servers close the connection after each response
                     raise UnreachableError(
                         f"cannot talk to the KMIP server {self._access.address}: {error}",
-                        f"check its address and CA, and that it accepts {self._access.certificate}; then repeat this. "
-                        "Keystead accepts a certificate after keystead kmip add-client NAME --certificate FILE",
+                        f"check its address and CA, and that it accepts {self._access.certificate}; then repeat this; "
+                        "if it is a Keystead, run there: "
+                        f"{format_remote_command('kmip', 'add-client', 'NAME', '--certificate', 'FILE')}",
                     ) from None
 
     def _exchange(self, request: bytes) -> bytes:

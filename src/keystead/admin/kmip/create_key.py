@@ -9,6 +9,7 @@ from keystead.core.kmip.creation import encode_new_aes_key_metadata
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError
 from keystead.host import endpoint
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.directory_stamp import require_stamp
 from keystead.host.system import HostClock
@@ -26,7 +27,7 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
         if clients is None:
             print_message(f"the users cannot be read from here, so check yourself that the client is named {owner}")
         elif owner.lower() not in clients:
-            raise NotFoundError(f"there is no KMIP client {owner}", "see keystead kmip list-clients")
+            raise NotFoundError(f"there is no KMIP client {owner}", f"see {format_command('kmip', 'list-clients')}")
         try:
             response = client.request(
                 f"{KEYSTEAD_TARGET_PREFIX}CreateKmipObjects",

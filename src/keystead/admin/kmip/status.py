@@ -13,6 +13,7 @@ from keystead.core.kmip.objects import ManagedObject, ObjectMetadata
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError
 from keystead.host import service_names
+from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.persistence.kmip_index import PendingObject
 
@@ -40,7 +41,7 @@ def find_permission_warnings(authentication: MonitoringReport) -> list[str]:
     """Return a warning for each client whose policies let it get no object."""
     return [
         f"the KMIP client {sample.labels[0]} may not get its keys, because its policies or its boundary lack "
-        f"kms:Decrypt. If its policy was deleted, run keystead kmip restore-policy {sample.labels[0]}"
+        f"kms:Decrypt. If its policy was deleted, run {format_command('kmip', 'restore-policy', sample.labels[0])}"
         for sample in authentication.samples
         if sample.metric == metrics.KMIP_CLIENT_PERMITTED_METRIC.name and not sample.value
     ]
@@ -56,11 +57,13 @@ def find_missing_service_warnings(
     problem = "KMIP clients are registered, but cannot get their keys without the KMIP service"
     directory = production.find_configuration_directory(data)
     if directory is None:
-        return [f"{problem}: start keystead up with --kmip"]
+        return [f"{problem}: start {format_command('up')} with --kmip"]
     # A configured service that fails is reported with the other services.
     if (directory / f"{service_names.KMIP_SERVICE}.toml").exists() or (has_other_hosts and _has_kmip_operator(data)):
         return []
-    return [f"{problem}: add it, under systemd with keystead host add-service kmip (docs/how-to/kmip.md)"]
+    return [
+        f"{problem}: add it, under systemd with {format_command('host', 'add-service', 'kmip')} (docs/how-to/kmip.md)"
+    ]
 
 
 def _has_kmip_operator(data: Path) -> bool:
@@ -89,7 +92,7 @@ def find_deletion_warnings(pending: Iterable[PendingObject], now: float) -> list
     return [
         f"objects that the KMIP client {client} may still need are pending deletion: {_abbreviate(key_ids)}. "
         "Its client can use one again only after both of these steps: "
-        f"aws kms cancel-key-deletion --key-id {key_ids[0]} && keystead key enable {key_ids[0]}"
+        f"aws kms cancel-key-deletion --key-id {key_ids[0]} && {format_command('key', 'enable', key_ids[0])}"
         for client, key_ids in key_ids_by_client.items()
     ]
 
@@ -107,7 +110,7 @@ def _abbreviate(key_ids: list[str]) -> str:
     listed = ", ".join(key_ids[:_MAX_KEYS_PER_WARNING])
     if len(key_ids) <= _MAX_KEYS_PER_WARNING:
         return listed
-    return f"{listed} and {len(key_ids) - _MAX_KEYS_PER_WARNING} more, which keystead key list shows"
+    return f"{listed} and {len(key_ids) - _MAX_KEYS_PER_WARNING} more, which {format_command('key', 'list')} shows"
 
 
 def _describe_expiry(seconds_left: float) -> str:

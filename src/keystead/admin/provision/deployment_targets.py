@@ -15,6 +15,7 @@ from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host import cores, data_directory, endpoint, service_names, terminal
+from keystead.host.advice import format_command
 from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import SERVICES, select_tls_servers
 from keystead.host.data_directory import Installation
@@ -378,7 +379,7 @@ def require_database_without_keys(repository: Path) -> None:
         if connection.execute("SELECT 1 FROM keys LIMIT 1").fetchone() is not None:
             raise ForbiddenError(
                 f"there are keys in {repository}, and this command cannot move them to PostgreSQL",
-                "move them first with 'keystead repository move'",
+                f"move them first with {format_command('repository', 'move', data=repository.parent)}",
             )
 
 

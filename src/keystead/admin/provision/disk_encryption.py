@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from keystead.admin.provision import existing_host
 from keystead.errors import UsageError
 from keystead.host import volumes
+from keystead.host.advice import format_command
 from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
@@ -27,7 +28,7 @@ def suggest_encryption(root: Path) -> str:
     """Return the next step for a host whose secrets are exposed."""
     return (
         "follow docs/how-to/disk-encryption.md; if the provider or the hardware encrypts the disks: "
-        f"keystead host declare-encryption {_PLACEHOLDER}{existing_host.format_root_option(root)}"
+        f"{format_command('host', 'declare-encryption', _PLACEHOLDER, root=root)}"
     )
 
 

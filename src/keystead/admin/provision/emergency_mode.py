@@ -22,7 +22,7 @@ from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
-from keystead.output.formatting import format_time, parse_duration
+from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.persistence.emergency_switch import EMERGENCY_FILE, read_expiry
 from keystead.transport.unix import is_listening
 
@@ -47,7 +47,8 @@ def turn_on(duration: str, *, yes: bool, as_json: bool) -> int:
     if primaries:
         raise ForbiddenError(
             f"the database has a primary on {primaries[0]}, so emergency mode would have no effect",
-            "if hosts were lost in the last minute, try again; otherwise see what is wrong: keystead status",
+            f"if hosts were lost in the last minute, try again; "
+            f"otherwise see what is wrong: {format_command('status')}",
         )
     terminal.print_message(_RISK)
     if not yes and not terminal.confirm("Turn emergency mode on?"):
@@ -108,7 +109,7 @@ def _wait_until_front_end_serves() -> None:
         if time.monotonic() > deadline:
             raise UnreachableError(
                 "emergency mode is on, but this host does not serve requests yet",
-                f"see what is missing: keystead status, and journalctl -u {DATABASE_SERVER_UNIT}",
+                f"see what is missing: {format_command('status')}, and journalctl -u {DATABASE_SERVER_UNIT}",
             )
         time.sleep(_POLL_INTERVAL_SECONDS)
 

@@ -1,6 +1,5 @@
 """Reads the configuration of a production host that is already set up."""
 
-import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -51,11 +50,6 @@ def read_hsm_configurations(root: Path) -> list[schema.HardwareSecurityModule]:
 def is_in_containers(root: Path) -> bool:
     """Return whether the command runs in a container of the containers layout, which has no systemd units."""
     return root == Path("/") and not systemd_units.are_units_installed()
-
-
-def format_root_option(root: Path) -> str:
-    """Return the option that makes a ``keystead host`` command change the host under ``root``."""
-    return "" if root == Path("/") else f" --root {shlex.quote(str(root))}"
 
 
 def _locate_configuration(root: Path, service: str) -> Path:

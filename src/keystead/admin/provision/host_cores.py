@@ -6,11 +6,11 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.admin.provision.existing_host import format_root_option
 from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import NotFoundError
 from keystead.host import cores, service_names
+from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import load
@@ -66,7 +66,7 @@ def set_cpu_core_count(root: Path, number: int, *, as_json: bool) -> int:
         print_lines(f"front ends: {report.front_ends}, authentication services: {report.authentication_services}")
     if limit and not number:
         print_message(
-            f"removed the limit of {limit} cores; to restore it: keystead host cores {limit}{format_root_option(root)}"
+            f"removed the limit of {limit} cores; to restore it: {format_command('host', 'cores', limit, root=root)}"
         )
     if not changed:
         print_message("nothing was changed, because the configuration already has this number of cores")

@@ -16,6 +16,7 @@ from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.admin.status.health import query_health
 from keystead.errors import OperatorError, UsageError
 from keystead.host import endpoint, listener
+from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
@@ -96,7 +97,9 @@ def _check_options(root: Path, options: EndpointOptions, current: Mapping[str, A
         )
     if certificate is not None and key is not None:
         if IDENTITY_SERVICE not in current:
-            raise UsageError("this host has no identity service", "add one with keystead host add-service identity")
+            raise UsageError(
+                "this host has no identity service", f"add one with {format_command('host', 'add-service', 'identity')}"
+            )
         certificate_checks.check_certificate_files(certificate, key, root)
     if options.host is not None and not options.host.strip():
         raise UsageError("--host is empty", "give an address of this host, or 0.0.0.0 for all of them")

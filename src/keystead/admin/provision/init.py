@@ -17,6 +17,7 @@ from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.advice import format_command
 from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -225,7 +226,9 @@ def _print_report(report: InitReport, *, as_json: bool) -> None:
     elif keys:
         print_message("these keys govern the domain: give each to its owner, and keep none of them on this host")
     if keys:
-        print_message("keystead status shows how to test a copy and delete the key here, and what else the host lacks")
+        print_message(
+            f"{format_command('status')} shows how to test a copy and delete the key here, and what else the host lacks"
+        )
     if report.secret_access_key is not None:
         print_message("the secret key is not shown again")
     for line in report.next:
@@ -246,4 +249,4 @@ def _report_that_host_is_already_set_up(
     if as_json:
         print_json({"domain": installation.domain, "data": str(state), "unapplied_options": unapplied})
     print_message(f"{state} is complete already; no key and no setting was changed")
-    print_message(f"for another access key of the root user: {endpoint.format_principal_command('key root', state)}")
+    print_message(f"for another access key of the root user: {format_command('principal', 'key', 'root', data=state)}")

@@ -182,10 +182,10 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     )
     link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
     if link is None:
+        request = ("add-operator", "NAME", data / _LINK_SERVICE_PUBLIC_KEY_FILE, "--permission", "link")
         raise ForbiddenError(
             "the domain does not list the key with which this host connects to other hosts",
-            "request a quorum's approval for the key by running: "
-            f"keystead domain request add-operator NAME {data / _LINK_SERVICE_PUBLIC_KEY_FILE} --permission link",
+            f"request a quorum's approval for the key by running: {format_command('domain', 'request', *request)}",
         )
     this_host = PeerHost(link.name, address, [name for name in configuration.offers if name.startswith(_MODULE_PREFIX)])
     invitation = Invitation(

@@ -10,6 +10,7 @@ from keystead.core.domain.state import DomainState, Operator, derive_operator_id
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusal
 from keystead.host import safe_paths, service_names
+from keystead.host.advice import format_command
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -40,7 +41,9 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json:
     """Delete an operator's key file if a copy has the same SHA-256 digest; raises OperatorError."""
     data = existing_host.find_state_directory(root)
     if not path.exists():
-        raise NotFoundError(f"there is no file {path}", "keystead status lists the operators' keys on this host")
+        raise NotFoundError(
+            f"there is no file {path}", f"{format_command('status')} lists the operators' keys on this host"
+        )
     if path.is_symlink():
         raise ForbiddenError(f"{path} is a symbolic link, which may lead to the copy", "name the key file itself")
     operator = find_operator_of_key(path, read_domain(DomainDocumentLocation(data=data)).state)
@@ -50,7 +53,7 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json:
     if operator is None or is_service_key:
         raise ForbiddenError(
             f"{path} is not the private key of a human operator of this domain",
-            "keystead status lists the operators' keys on this host",
+            f"{format_command('status')} lists the operators' keys on this host",
         )
     content = safe_paths.read_regular_file(path)
     # The message leaves out the right digest, so that it can only come from the copy.

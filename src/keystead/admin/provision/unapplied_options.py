@@ -223,10 +223,14 @@ def _compare_operators(options: HostOptions, keys: Sequence[Path]) -> Iterator[C
         else not recorded or str(key) in recorded
         for key in keys
     )
-    yield Comparison("--operator-key", are_known, f"use keystead domain request add-operator; see {_OPERATORS_PAGE}")
+    yield Comparison(
+        "--operator-key", are_known, f"use {format_command('domain', 'request', 'add-operator')}; see {_OPERATORS_PAGE}"
+    )
     rule = state.rules.constitutional
     is_followed = isinstance(rule, OperatorThreshold) and rule.count == options.quorum
-    yield Comparison("--quorum", is_followed, f"use keystead domain request change-rules; see {_OPERATORS_PAGE}")
+    yield Comparison(
+        "--quorum", is_followed, f"use {format_command('domain', 'request', 'change-rules')}; see {_OPERATORS_PAGE}"
+    )
 
 
 def _format_host_command(options: HostOptions, words: Sequence[object], values: Mapping[str, Sequence[object]]) -> str:
@@ -234,7 +238,7 @@ def _format_host_command(options: HostOptions, words: Sequence[object], values: 
     arguments = [
         word for option in values if option in options.given for value in values[option] for word in (option, value)
     ]
-    return format_command("host", *words, *arguments) + existing_host.format_root_option(options.root)
+    return format_command("host", *words, *arguments, root=options.root)
 
 
 def _suggest_editing(field: str, *services: str) -> str:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
+from keystead.host.advice import format_command
 from keystead.host.config import request_quotas, schema
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import HostSettings, TlsServerSettings, select_tls_servers
@@ -257,11 +258,11 @@ def _read_hsm_configurations(
         if all(service_names.detect_root_slot(module) != "pkcs11" for module in modules):
             raise ForbiddenError(
                 "this data directory was created without hardware security modules",
-                "omit --device, then add HSM-backed modules with 'keystead module add --device'",
+                f"omit --device, then add HSM-backed modules with {format_command('module', 'add', '--device')}",
             )
         terminal.try_print_message(
             "--device applies only to the first start, so each module keeps its hardware security module",
-            "to use another one, run keystead module add --device FILE",
+            f"to use another one, run {format_command('module', 'add', '--device', 'FILE')}",
         )
     return tuple(map(service_names.read_hsm_configuration, files))
 
@@ -291,7 +292,7 @@ def _choose_databases(directory: DataDirectory, regions: Sequence[str], options:
         if installation is not None and requested.get(region) not in (None, installation.repository):
             raise ForbiddenError(
                 f"the keys of {region} are not stored in the database that you specified",
-                "first move the keys to that database with 'keystead repository move'",
+                f"first move the keys to that database with {format_command('repository', 'move')}",
             )
     created = {region: requested.get(region) for region, installation in installations.items() if installation is None}
     existing = [installation.repository for installation in installations.values() if installation is not None]

@@ -44,7 +44,6 @@ from keystead.services.security_module.state import module_file, root_slot, stor
 _PASSPHRASE_FILE_ADVICE: Final = "specify a text file with one line"  # noqa: S105 - not a secret
 MIN_PASSPHRASE_LENGTH: Final = 16
 """In characters. Anyone who finds the recovery member's files can try unlimited passphrases offline."""
-_LIST_MEMBERS_ADVICE: Final = "keystead domain show lists the members"
 
 
 class RecoveryMemberFiles(msgspec.Struct, frozen=True):
@@ -137,10 +136,13 @@ def select_recovery_member(state: DomainState, name: str | None, former: Abstrac
     candidates = candidates or (state.active_member_ids if state.active_member_ids <= former else frozenset())
     matches = [member for member in state.members if member.id in candidates and name in {None, member.name}]
     if not matches:
-        raise NotFoundError("the domain has no such recovery member", _LIST_MEMBERS_ADVICE)
+        raise NotFoundError(
+            "the domain has no such recovery member", f"{format_command('domain', 'show')} lists the members"
+        )
     if len(matches) > 1:
         raise ForbiddenError(
-            "the domain has several recovery members", f"choose one with --member; {_LIST_MEMBERS_ADVICE}"
+            "the domain has several recovery members",
+            f"choose one with --member; {format_command('domain', 'show')} lists the members",
         )
     return msgspec.structs.replace(matches[0], role=MemberRole.ACTIVE)
 
@@ -183,7 +185,9 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
     if isinstance(change, change_request.ReplaceDomainAttributes):
         return []
     if not isinstance(change, RecoverDomain):
-        raise ForbiddenError("the request is not a recovery request", "write one with keystead recovery begin")
+        raise ForbiddenError(
+            "the request is not a recovery request", f"write one with {format_command('recovery', 'begin')}"
+        )
     names = sorted(member.name for member in change.members if state.find_member(member.id) is None)
     for name in names:
         if not (data / name / module_file.FILE_NAME).is_file():
@@ -232,7 +236,7 @@ def write_destruction_confirmation(
         if not member.has_outstanding_sealing_keys():
             raise NotFoundError(
                 "the domain lists no old sealing key of this recovery member, so there is nothing to attest",
-                "to replace the current key, run keystead recovery offer, have the request approved, "
+                f"to replace the current key, run {format_command('recovery', 'offer')}, have the request approved, "
                 "and repeat this command with up-to-date domain documents",
             )
         _write_response(output, confirmation, ("record-destruction", f"file:{output}"), as_json=as_json)
@@ -319,8 +323,8 @@ def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) 
         except Refusal as refusal:
             raise ForbiddenError(
                 f"the recovery member (the offline security module) rejected the request: {refusal}",
-                "check the domain's current state with 'keystead domain show', "
-                "and its recent changes with 'keystead domain history'",
+                f"check the domain's current state with {format_command('domain', 'show')}, "
+                f"and its recent changes with {format_command('domain', 'history')}",
             ) from None
 
 

@@ -313,7 +313,9 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
     try:
         return asyncio.run(run())
     except RepositoryError as error:
-        raise OperatorError(f"cannot use the database: {error}", "check keystead status, and run this again") from None
+        raise OperatorError(
+            f"cannot use the database: {error}", f"check {format_command('status')}, and run this again"
+        ) from None
 
 
 async def _has_losses(database: Database) -> bool:

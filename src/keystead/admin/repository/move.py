@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from keystead.admin.provision.up import check_database_url
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
+from keystead.host.advice import format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.endpoint import is_production_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -26,7 +27,8 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
     if installation.repository is not None:
         raise ForbiddenError(
-            f"the keys are already in {engine.format_display_name(installation.repository)}", "see keystead status"
+            f"the keys are already in {engine.format_display_name(installation.repository)}",
+            f"see {format_command('status')}",
         )
     # Separately configured services would keep writing to the SQLite file, and those writes would never be moved.
     if is_production_directory(directory.path):

@@ -29,6 +29,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, Rot
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, manual, service_names, terminal
+from keystead.host.advice import complete_commands, format_remote_command
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     DOMAIN_MEMBERSHIP_HEALTH_COMPONENT,
@@ -36,7 +37,6 @@ from keystead.host.endpoint import (
     Endpoint,
     fetch_component_health,
     format_hint_to_add_identity_service,
-    format_principal_command,
     read_endpoint_file,
 )
 from keystead.host.setup_record import read_setup_record
@@ -132,12 +132,18 @@ def show_status(data: Path, *, as_json: bool) -> int:
 
     Raises OperatorError if Keystead has never been started there.
     """
-    report = asyncio.run(_collect_status(data))
+    report = _complete_advice(asyncio.run(_collect_status(data)))
     if as_json:
         terminal.print_json(report)
     else:
         _print_status(report, data)
     return terminal.ExitStatus.DONE if report.healthy else terminal.ExitStatus.UNREACHABLE
+
+
+def _complete_advice(report: StatusReport) -> StatusReport:
+    """Complete the commands in the messages that problems and warnings quote from the services."""
+    problems = [Problem(complete_commands(found.what), complete_commands(found.next_step)) for found in report.problems]
+    return msgspec.structs.replace(report, problems=problems, warnings=list(map(complete_commands, report.warnings)))
 
 
 async def _collect_status(data: Path) -> StatusReport:
@@ -479,7 +485,7 @@ def find_host_warnings(front_end: MonitoringReport) -> list[str]:
         for sample in front_end.samples
         if sample.metric == metrics.HOST_READY_METRIC.name and not sample.value
     ]
-    return [f"{host} serves no clients: keystead status there says why" for host in idle]
+    return [f"{host} serves no clients: {format_remote_command('status')} there says why" for host in idle]
 
 
 def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
@@ -504,7 +510,7 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
     if values.get(metrics.IDENTITY_STORE_UPGRADED_METRIC.name) == 0:
         warnings.append(
             "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
-            f"{format_principal_command('replace-keys', Path.cwd())}"
+            f"{format_command('principal', 'replace-keys', data=Path.cwd())}"
         )
     return warnings
 
@@ -518,7 +524,7 @@ async def find_upgrade_warnings() -> list[str]:
     except (PeerUnavailable, Refusal):
         return []
     return (
-        ["an upgrade is not finished: see keystead upgrade status"]
+        [f"an upgrade is not finished: see {format_command('upgrade', 'status')}"]
         if levels.level < max(levels.newest, MAX_SUPPORTED_FORMAT_LEVEL)
         else []
     )

@@ -1,6 +1,5 @@
 """Lists what a production host still lacks. None of this keeps keys from being used, so it changes no exit status."""
 
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import disk_encryption, existing_host, operator_keys
 from keystead.errors import OperatorError
 from keystead.host import service_names
+from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 
@@ -30,10 +30,9 @@ def list_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
     if endpoint.isolation != SEPARATE_USERS_ISOLATION or configuration is None:
         return []
     root = configuration.parents[1]
-    root_option = existing_host.format_root_option(root)
     missing = []
     if not endpoint.url.startswith("https:"):
-        command = f"keystead host endpoint --host 0.0.0.0 --tls-name NAME{root_option}"
+        command = format_command("host", "endpoint", "--host", "0.0.0.0", "--tls-name", "NAME", root=root)  # noqa: S104
         missing.append(MissingItem("tls", "there is no TLS, so only clients on this host can connect", command))
     if exposure := disk_encryption.describe_exposure(data):
         missing.append(MissingItem("disk-encryption", exposure, disk_encryption.suggest_encryption(root)))
@@ -43,21 +42,21 @@ def list_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
     has_archiver = (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists()
     if not has_archiver and not existing_host.is_in_containers(root):  # which have no archiver
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"
-        command = f"keystead host add-service audit --audit-archive DIRECTORY-OR-URL{root_option}"
+        command = format_command("host", "add-service", "audit", "--audit-archive", "DIRECTORY-OR-URL", root=root)
         missing.append(MissingItem("audit-archive", what, command))
-    return [*missing, *_find_operator_keys(data, root, root_option)]
+    return [*missing, *_find_operator_keys(data, root)]
 
 
-def _find_operator_keys(data: Path, root: Path, root_option: str) -> Iterator[MissingItem]:
+def _find_operator_keys(data: Path, root: Path) -> Iterator[MissingItem]:
     try:
         state = read_domain(DomainDocumentLocation(data=data)).state
     except OperatorError:  # reported among the warnings
         return
     for key in operator_keys.list_keys_on_host(data, state, root):
-        removing = f"keystead host remove-operator-key {shlex.quote(str(key))} --copy-sha256 DIGEST"
+        removing = format_command("host", "remove-operator-key", key, "--copy-sha256", "DIGEST", root=root)
         yield MissingItem(
             "operator-key",
             f"the operator key {key} is still on this host, so a thief of the host can change the domain",
             "copy it to another computer, run sha256sum on the copy, and let this command test the copy before it "
-            f"deletes the key: {removing}{root_option}",
+            f"deletes the key: {removing}",
         )

@@ -29,6 +29,7 @@ from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import builtin_database, service_names, system
+from keystead.host.advice import format_command
 from keystead.host.config import production, schema
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
@@ -343,7 +344,7 @@ def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_s
         shutil.rmtree(copy)
     raise OperatorError(
         "the domain changed during every attempt to copy the data",
-        "take the backup again when keystead domain status shows no change in progress",
+        f"take the backup again when {format_command('domain', 'status')} shows no change in progress",
     )
 
 
@@ -416,7 +417,9 @@ def _remove_database_url_from_backup(directory: DataDirectory) -> None:
 
 
 def _build_copy_error(source: Path | str, error: Exception) -> OperatorError:
-    return OperatorError(f"cannot copy the database {source}: {error}", "check its permissions, and keystead status")
+    return OperatorError(
+        f"cannot copy the database {source}: {error}", f"check its permissions, and {format_command('status')}"
+    )
 
 
 def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:

@@ -1,7 +1,6 @@
 """Startup steps for services that terminate TLS themselves, such as KMIP. Imported only if one is enabled."""
 
 import asyncio
-import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -9,6 +8,7 @@ from pathlib import Path
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.errors import PeerUnavailable
 from keystead.host import service_names
+from keystead.host.advice import format_command
 from keystead.host.config.service_table import SERVICES, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.endpoint import READINESS_POLL_INTERVAL_SECONDS
@@ -44,10 +44,10 @@ async def wait_for_tls_server(name: str, data: Path, domain: str) -> None:
     key = data / service_names.locate_operator_key(name)
     state = DomainDirectory(HostDisk(data / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))).state
     if state.find_operator(load_operator_identity(str(key)).operator) is None:
-        request = ("keystead", "domain", "request", "--data", str(data), "add-operator", name, f"{key}.pub")
+        request = ("add-operator", name, f"{key}.pub", "--permission", SERVICES[name].permission)
         try_print_message(
             f"the domain does not list the service {name}",
-            f"have a quorum add its key: {shlex.join([*request, '--permission', SERVICES[name].permission])}; "
+            f"have a quorum add its key: {format_command('domain', 'request', *request, data=data)}; "
             "see docs/how-to/operators-and-quorums.md",
         )
         return

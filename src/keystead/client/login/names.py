@@ -4,6 +4,7 @@ import re
 from typing import Final
 
 from keystead.errors import ForbiddenError, UsageError
+from keystead.host.advice import format_command
 from keystead.identifiers import OWN_ACCOUNT_ROLE_PREFIX
 
 _ROLE_PATTERN: Final = re.compile(r"(?:role/|(?!.*/))((?:[!-~]+/)?[\w+=,.@-]{1,64})", re.ASCII)
@@ -28,6 +29,6 @@ def expand_issuer_name(issuer: str) -> str:
     if "." not in host and ":" not in host:
         raise ForbiddenError(
             f"the issuer {issuer!r} does not begin with a host name",
-            "specify its URL, which keystead principal issuer list shows on the host",
+            f"specify its URL, which {format_command('principal', 'issuer', 'list')} shows on the host",
         )
     return f"https://{issuer}"

@@ -30,6 +30,7 @@ from keystead.errors import (
     UnreachableError,
     UsageError,
 )
+from keystead.host.advice import format_remote_command
 from keystead.host.config import production
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.system import HostClock
@@ -264,7 +265,7 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions) -> Operator
     return NotFoundError(
         f"there is no encrypted backup in {target}/{options.backup or ''}",
         "specify the directory or URL that was given to keystead backup setup. "
-        f"If its backups were deleted and their host still runs, run there: {format_command('backup', 'now')}",
+        f"If its backups were deleted and their host still runs, run there: {format_remote_command('backup', 'now')}",
     )
 
 

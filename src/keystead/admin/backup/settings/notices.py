@@ -91,7 +91,9 @@ def require_accepted_loss(data: Path, end: Checkpoint) -> None:
         if not asyncio.run(is_lost()):
             return
     except RepositoryError as error:
-        raise UnreachableError(f"cannot use the database: {error}", "check keystead status, and try again") from None
+        raise UnreachableError(
+            f"cannot use the database: {error}", f"check {format_command('status')}, and try again"
+        ) from None
     raise ForbiddenError(
         "this host has gone back in time, and new backups of it would hide the later changes from a restore",
         f"follow {format_command('status', data=data)}",
@@ -141,7 +143,7 @@ def _mark_end(data: Path) -> Checkpoint:
     except RepositoryError as error:
         raise UnreachableError(
             f"the new settings are in use, but the database cannot record that: {error}",
-            "check keystead status, and run this command again",
+            f"check {format_command('status')}, and run this command again",
         ) from None
 
 

@@ -172,7 +172,7 @@ async def _read_format_level(data: Path) -> int:
             return await SqlDataFormatLevelRepository(database).read_data_format_level()
     except RepositoryError as error:
         raise UnreachableError(
-            f"cannot read the database: {error}", "check its permissions, and keystead status"
+            f"cannot read the database: {error}", f"check its permissions, and {format_command('status')}"
         ) from None
 
 

@@ -1,0 +1,82 @@
+"""Finds out which installation a command line selects, for the commands that its messages advise."""
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from keystead.cli.ignored_options import parse_levels
+from keystead.host.advice import Selection
+from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
+from keystead.host.data_directory import CREDENTIALS_FILE, REGIONS_DIRECTORY, find_main_data_directory
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+from keystead.host.directory_stamp import has_valid_stamp
+
+_STATE_BELOW_ROOT: Final = Path(*STATE_DIRECTORY.parts[1:])
+
+
+def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: ANN401 - typer keeps the type private
+    """Return the selection of a command line. The parser reports invalid ones later."""
+    options: dict[str, str] = {}
+    path: tuple[str, ...] = ()
+    for level in parse_levels(root, arguments):
+        path = level.path
+        for option in level.command.params:
+            value = level.values.get(option.name)
+            options[option.opts[0]] = value if isinstance(value, str) else ""
+    named = options.get("--data") or os.environ.get("KEYSTEAD_DATA")
+    data = Path(named) if named else None
+    if "--root" in options or "host" in path:
+        data = _select_production_host(options.get("--root"), data)
+    elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
+        data = STATE_DIRECTORY  # where "keystead init" will move it
+    return _build_selection(options, data)
+
+
+def _select_production_host(root: str | None, named: Path | None) -> Path | None:
+    """Return the host's data directory; None if commands find it by themselves."""
+    if root or named or os.path.lexists(DEFAULT_DATA_DIRECTORY):
+        return Path(root or "/", _STATE_BELOW_ROOT)
+    return None
+
+
+def _build_selection(options: Mapping[str, str], data: Path | None) -> Selection:
+    main = None if data is None else find_main_data_directory(data)
+    client = dict(options)
+    region = options.get("--region")
+    if "--profile" in options:
+        region = region or os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION")
+    elif data is not None and main is not None:
+        # Clients reach every region through the first one, and a production host only through their profile.
+        client["--data"] = str(main) if os.path.lexists(main / CREDENTIALS_FILE) else ""
+        client["--region"] = region or ("" if data == main else data.absolute().name)
+    documents = _list_options(options, "--domain-directory", "--domain")
+    return Selection(
+        data=_find_region_directory(main, region) or data,
+        main_data=main,
+        root=_find_root(data),
+        client_options=_list_options(client, "--profile", "--region", "--data"),
+        document_options=documents if "--domain-directory" in documents else (),
+    )
+
+
+def _find_region_directory(main: Path | None, region: str | None) -> Path | None:
+    # Commands trust a directory that is named, so advice must not name one that may be a stranger's.
+    if main is None and sys.platform == "linux" and has_valid_stamp(DEFAULT_DATA_DIRECTORY):
+        main = DEFAULT_DATA_DIRECTORY
+    if main is None or not region:
+        return None
+    directory = main / REGIONS_DIRECTORY / region
+    return directory if os.path.lexists(directory) else None
+
+
+def _find_root(data: Path | None) -> Path:
+    depth = len(_STATE_BELOW_ROOT.parts)
+    if data is None or data.parts[-depth:] != _STATE_BELOW_ROOT.parts:
+        return Path("/")
+    return data.parents[depth - 1]
+
+
+def _list_options(options: Mapping[str, str], *names: str) -> tuple[str, ...]:
+    return tuple(word for name in names if options.get(name) for word in (name, options[name]))

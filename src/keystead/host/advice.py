@@ -1,0 +1,112 @@
+"""Builds the commands that messages advise, so that they act on the installation that the user asked about.
+
+The command line selects the installation once. Code that advises a command therefore cannot forget an option.
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
+
+# Which options a command takes, by its first words. A test compares these lists with the parser.
+_COMMANDS_WITHOUT_INSTALLATION: Final = (
+    *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
+    *("identify", "join", "kmip add-to-kubernetes", "login", "objects", "operator keygen", "operator sign"),
+    *("serve", "upgrade host", "version"),
+)
+_CLIENT_COMMANDS: Final = ("console", "decrypt", "encrypt", "key", "kmip create-key", "sign", "verify")
+_HOST_COMMANDS: Final = ("host", "init")
+_COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "principal", "signer", "up")
+_COMMANDS_THAT_READ_DOCUMENTS: Final = (
+    *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
+    *("recovery attest", "recovery make", "recovery offer", "shred verify"),
+)
+_COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
+"""This command takes its options before its subcommand."""
+_QUOTED_COMMAND_PATTERN: Final = re.compile(
+    r"""
+    (?<!--[ ])  # after "kubectl exec --", the container selects the installation
+    (?<!there:[ ])  # for another host
+    (?<![\w/-])keystead[ ]
+    (status|signer|(?:audit|domain|kmip|principal(?:[ ]issuer)?+|repository|rotation|upgrade)[ ][a-z][a-z-]*+)
+    (?![ ]there|[ ]on[ ]the[ ]host)  # for another host
+    (?!(?:(?![ ]keystead[ ]|[;,][ ]).)*?[ ]--(?:data|domain-directory|help|profile|region)\b)  # already complete
+    """,
+    re.VERBOSE,
+)
+
+
+class Selection(msgspec.Struct, frozen=True, kw_only=True):
+    """How further commands reach the installation of the running command. The defaults need no options."""
+
+    data: Path | None = None
+    """The data directory of the region."""
+    main_data: Path | None = None
+    """The data directory with the services that all regions share."""
+    root: Path = Path("/")
+    client_options: tuple[str, ...] = ()
+    document_options: tuple[str, ...] = ()
+    """The options that name a copy of the domain's documents."""
+
+
+_SELECTION: Final[ContextVar[Selection]] = ContextVar("selection")
+
+
+@contextmanager
+def select_installation(selection: Selection) -> Iterator[None]:
+    """Make the commands that are formatted in the ``with`` block act on this installation."""
+    token = _SELECTION.set(selection)
+    try:
+        yield
+    finally:
+        _SELECTION.reset(token)
+
+
+def format_command(*words: object, data: Path | None = None, root: Path | None = None) -> str:
+    """Return a ``keystead`` command line, quoted for a shell.
+
+    It acts on the selected installation, unless ``data`` or ``root`` names another one.
+    """
+    options = _choose_options(" ".join(map(str, words)), _SELECTION.get(Selection()), data, root)
+    index = len(_COMMAND_WITH_LEADING_OPTIONS)
+    if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
+        index = len(words)
+    return format_remote_command(*words[:index], *options, *words[index:])
+
+
+def format_remote_command(*words: object) -> str:
+    """Return a command line for another host, where the paths of this one mean nothing."""
+    return shlex.join(map(str, ("keystead", *words)))
+
+
+def complete_commands(text: str) -> str:
+    """Add the selected installation to the commands in a message of a service or the core, which cannot know it."""
+    return _QUOTED_COMMAND_PATTERN.sub(lambda match: format_command(*match[1].split()), text)
+
+
+def _choose_options(command: str, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:
+    if _is_among(command, _COMMANDS_WITHOUT_INSTALLATION):
+        return ()
+    if _is_among(command, _CLIENT_COMMANDS):
+        return selection.client_options
+    if _is_among(command, _HOST_COMMANDS):
+        root = root or selection.root
+        return () if root == Path("/") else ("--root", root)
+    if data is None and selection.document_options and _is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):
+        return selection.document_options
+    selected = selection.main_data if _is_among(command, _COMMANDS_FOR_ALL_REGIONS) else selection.data
+    # A user who has named the default directory may have to, for example because $KEYSTEAD_DATA names another one.
+    if selected is None and data in {None, DEFAULT_DATA_DIRECTORY}:
+        return ()
+    return ("--data", data or selected)
+
+
+def _is_among(command: str, beginnings: Sequence[str]) -> bool:
+    return any(f"{command} ".startswith(f"{beginning} ") for beginning in beginnings)
