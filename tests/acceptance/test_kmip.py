@@ -276,7 +276,7 @@ def test_an_administrators_deletion_of_an_object_in_use_is_shown_until_it_is_can
     name = files.arn.rpartition("/")[2]
     assert [key["kmip_client"] for key in run("key", "list", used)] == [name]
     (warning,) = [text for text in run("status")["warnings"] if f"{name} may still need are pending deletion" in text]
-    assert warning.endswith(f": aws kms cancel-key-deletion --key-id {used} && keystead key enable {used}")
+    assert f": aws kms cancel-key-deletion --key-id {used} && keystead key enable {used} --data " in warning
     kms.cancel_key_deletion(KeyId=used)
     run("key", "enable", used)
     assert kms.describe_key(KeyId=used)["KeyMetadata"]["Enabled"]

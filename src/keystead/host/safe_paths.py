@@ -183,12 +183,32 @@ def _read_and_close(descriptor: int, path: Path) -> bytes:
         return file.read()
 
 
-def write_new_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Write a new file, completely or not at all; raises OSError if the path exists, even as a link."""
+def write_new_file(path: Path, content: bytes, mode: int = 0o600, *, is_temporary: bool = False) -> None:
+    """Write a new file, completely or not at all; raises OSError if the path exists, even as a link.
+
+    Unless the file is temporary, it survives a power cut once this returns.
+    """
     descriptor = os.open(path, EXCLUSIVE_CREATE_FLAGS, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)
+        if not is_temporary:
+            sync_with_parent(path)
     except OSError:
         path.unlink()
         raise
+
+
+def sync_with_parent(path: Path) -> None:
+    """Make a file or directory durable, and also its name; raises OSError."""
+    for entry in (path, path.resolve().parent):
+        try:
+            descriptor = _open_for_reading(entry)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+        except OSError as error:
+            if error.errno not in {errno.EACCES, errno.EINVAL}:
+                raise
+            os.sync()  # the user may not read the directory, or its file system cannot sync one by itself

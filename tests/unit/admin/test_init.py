@@ -618,3 +618,38 @@ def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     incoming.symlink_to(root / "elsewhere")
     with pytest.raises(ForbiddenError, match=r"is a (symbolic )?link"):
         run_init(root)
+
+
+def locate_original_key(root: Path) -> Path:
+    return root / "var/lib/keystead" / INSTALL_STAGING_DIRECTORY / "operator/operator_key"
+
+
+@pytest.mark.parametrize("was_copied", [False, True])
+def test_secrets_are_on_the_disk_before_their_originals_are_overwritten(root, monkeypatch, was_copied) -> None:
+    original, copy, credentials = locate_original_key(root), root.parent / "operator_key", root.parent / "credentials"
+    if was_copied:
+        copy.write_bytes(original.read_bytes())
+    synced, fsync = [], os.fsync
+
+    def record(descriptor: int) -> None:
+        fsync(descriptor)
+        synced.append(Path(f"/proc/self/fd/{descriptor}").readlink())
+
+    monkeypatch.setattr(os, "fsync", record)
+    run_init(root, credentials=credentials)
+    expected = [copy, root.parent, original, credentials, root.parent]
+    assert [path for path in synced if path in expected] == expected
+
+
+def test_the_operator_key_cannot_go_through_a_symlink_into_the_directory_that_is_removed(root: Path) -> None:
+    link = root.parent / "link"
+    link.symlink_to(locate_original_key(root).parent)
+    with pytest.raises(UsageError, match="inside the services' state directory"):
+        run_init(root, operator_key=link / "copy")
+
+
+def test_a_run_that_was_interrupted_after_overwriting_the_operator_key_is_continued(root: Path) -> None:
+    copy = locate_original_key(root).rename(root.parent / "operator_key")
+    locate_original_key(root).write_bytes(bytes(copy.stat().st_size))
+    assert run_init(root) == 0
+    assert copy.read_text() == "operator/operator_key"

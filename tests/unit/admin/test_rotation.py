@@ -174,7 +174,8 @@ def test_the_last_step_is_shown_when_nothing_needs_the_old_domain_key(
     """The drop needs a quorum, so the output names the command."""
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, stage="retired", obstacles=()))
     assert run_rotation_command("status", "--data", data) == 0
-    assert f"next: keystead domain request drop-domain-key {STATUS.old[0].hex()}" in capsys.readouterr().out
+    command = f"keystead domain request --data {data} drop-domain-key {STATUS.old[0].hex()}"
+    assert f"next: {command}" in capsys.readouterr().out
 
 
 def test_a_rotation_command_prints_the_resulting_status(data: Path, capsys: pytest.CaptureFixture[str]) -> None:

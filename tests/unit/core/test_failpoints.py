@@ -84,7 +84,7 @@ def test_every_sync_of_a_running_service_is_a_durable_step() -> None:
         "backup/full/archive.py",
         "backup/full/create.py",
         "backup/full/encrypted_file.py",
-        "backup/full/recovery_keys.py",
+        "host/safe_paths.py",  # the new files of commands
         "admin/backup/single.py",
         "backup/target/targets.py",  # the files of a backup target, which are read back
         "client/output_file.py",  # a user's file, not the service's own

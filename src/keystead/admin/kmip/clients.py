@@ -21,6 +21,7 @@ from keystead.core.identities.session import format_iso_time
 from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
 from keystead.host.data_directory import locate_repository
+from keystead.host.safe_paths import sync_with_parent
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import create_console, create_table, format_command, print_fields
@@ -260,6 +261,8 @@ def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Itera
     try:
         if directory is not None:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for created in new_directories:
+                sync_with_parent(created)
             for name, content in contents.items():
                 (files.write_secret if name == KEY_FILE else files.write_output)(directory / name, content)
                 written[name] = directory / name

@@ -57,7 +57,7 @@ def find_missing_service_warnings(
     problem = "KMIP clients are registered, but cannot get their keys without the KMIP service"
     directory = production.find_configuration_directory(data)
     if directory is None:
-        return [f"{problem}: start {format_command('up')} with --kmip"]
+        return [f"{problem}: start keystead up with --kmip"]
     # A configured service that fails is reported with the other services.
     if (directory / f"{service_names.KMIP_SERVICE}.toml").exists() or (has_other_hosts and _has_kmip_operator(data)):
         return []

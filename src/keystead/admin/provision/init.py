@@ -57,7 +57,8 @@ def initialize_host(
     credentials = None if credentials is None else credentials.absolute()
     operators = _index_key_files_by_operator(keys, options)
     for path in (*keys, *([] if credentials is None else [credentials])):
-        if path.is_relative_to(options.state_directory):
+        state = options.state_directory
+        if path.is_relative_to(state) or path.resolve().is_relative_to(state.resolve()):
             raise UsageError(
                 f"{path} would be inside the services' state directory", "choose a file outside of that directory"
             )
@@ -167,6 +168,7 @@ def _ensure_operator_key(path: Path, name: str) -> None:
     """Create an operator's key if it is missing; raises OperatorError if an existing one is unusable."""
     if path.exists():
         load_operator_identity(str(path))
+        safe_paths.sync_with_parent(path)  # the new domain will depend on it
     else:
         key = OperatorKey.generate(SystemRandomness(), f"keystead {name}")
         files.write_secret(path, key.dump())
@@ -176,15 +178,24 @@ def _ensure_operator_key(path: Path, name: str) -> None:
 def _move_operator_key(incoming: Path, target: Path) -> None:
     """Move the operator's key out of a data directory that ``keystead up`` created."""
     source = incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)
-    if source.exists():
-        if not target.exists():
-            files.write_secret(target, source.read_bytes())
-        elif target.read_bytes() != source.read_bytes():
-            raise ForbiddenError(
-                f"{target} already exists and contains a different operator key",
-                "specify another path with --operator-key",
-            )
-        system.HostDisk(source.parent).remove(source.name)
+    key = source.read_bytes() if source.exists() else b""
+    if not any(key):  # an interrupted run has already copied and overwritten it
+        return
+    if target.exists() and target.read_bytes() != key:
+        raise ForbiddenError(
+            f"{target} already exists and contains a different operator key",
+            "specify another path with --operator-key",
+        )
+    _ensure_secret(target, key)
+    system.HostDisk(source.parent).remove(source.name)
+
+
+def _ensure_secret(path: Path, content: bytes) -> None:
+    """Make sure that a secret is on the disk; raises OperatorError if the file has another content."""
+    if path.exists() and path.read_bytes() == content:
+        safe_paths.sync_with_parent(path)  # neither cp nor an interrupted run has done that
+    else:
+        files.write_secret(path, content)
 
 
 def _record_operator_keys(state: Path, keys: Sequence[Path]) -> None:
@@ -201,8 +212,7 @@ def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> Non
         f"[default]\naws_access_key_id = {credentials.access_key_id}\n"
         f"aws_secret_access_key = {credentials.secret_access_key}\n"
     )
-    if not path.exists() or path.read_text() != text:
-        files.write_secret(path, text.encode())
+    _ensure_secret(path, text.encode())
 
 
 def _print_report(report: InitReport, *, as_json: bool) -> None:

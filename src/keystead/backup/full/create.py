@@ -429,7 +429,7 @@ def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:
         if path.is_dir():
             _copy_directory(path.resolve(), copy / path.name, root_slots=root_slots)
         else:
-            write_new_file(copy / path.name, read_regular_file(path))
+            write_new_file(copy / path.name, read_regular_file(path), is_temporary=True)
 
 
 def _is_included_top_level_entry(path: Path) -> bool:
@@ -449,7 +449,7 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
     for path, content in before.items():
         if root_slots or not path.match(service_names.ROOT_SECRET_FILE_PATTERN):
             (target / path).parent.mkdir(parents=True, exist_ok=True)
-            write_new_file(target / path, content)
+            write_new_file(target / path, content, is_temporary=True)
 
 
 def _read_files(directory: Path) -> dict[Path, bytes]:

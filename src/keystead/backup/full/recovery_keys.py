@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
-from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
-from keystead.host.system import HostClock, HostDisk, fsync_directory
+from keystead.host.safe_paths import read_regular_file, write_new_file
+from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
 from keystead.primitives import age
 from keystead.primitives.digest import hash_with_label, sha256
@@ -129,15 +129,7 @@ def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age
 def write_secret_file(path: Path, content: bytes) -> None:
     """Durably write a new file that only this user can read; raises OperatorError if the name is taken."""
     try:
-        with os.fdopen(os.open(path, EXCLUSIVE_CREATE_FLAGS, 0o600), "wb", buffering=0) as file:
-            try:
-                if file.write(content) != len(content):
-                    raise OSError(0, "the disk is full")
-                os.fsync(file.fileno())
-            except OSError:
-                path.unlink()
-                raise
-        fsync_directory(path.parent)
+        write_new_file(path, content)
     except OSError as error:
         raise OperatorError(f"cannot create {path}: {error.strerror}", "choose another file") from None
 
