@@ -28,6 +28,9 @@ Output can contain names, errors and other text from untrusted sources. Characte
 the terminal are escaped as in JSON: for example, ESC is printed as `\\u001b`.
 
 Text files, such as policies, keys and configuration, may be in UTF-8 or UTF-16, with or without a byte-order mark.
+They can have up to 4 MiB. Keys, certificates and signatures may also be wrapped, indented, on one line or below a
+title. Certificates, and the public key and signature for `keystead verify`, may be in binary, Base64 or hexadecimal.
+Passphrases, sealed keys, and the files that you encrypt or sign are never reformatted.
 
 """
 

@@ -5,6 +5,7 @@ import platform
 import ssl
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,7 @@ from keystead.errors import FormatError, OperatorError, PeerUnavailable, UsageEr
 from keystead.host.config.schema import AuditConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.optional_packages import format_install_command
+from keystead.host.pem_files import load_certificate_chain, open_pem_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.tls import create_client_context
@@ -110,9 +112,11 @@ def open_archive(location: str) -> Archive:
 def _create_collector_tls_context(configuration: AuditConfiguration) -> ssl.SSLContext:
     """Return the TLS context for connections to log collectors; raises OperatorError."""
     try:
-        tls = create_client_context(cafile=configuration.collector_authorities or None)
+        authorities = configuration.collector_authorities
+        with open_pem_file(authorities) if authorities else nullcontext() as bundle:
+            tls = create_client_context(cafile=bundle)
         if configuration.collector_cert:
-            tls.load_cert_chain(configuration.collector_cert, password="")
+            load_certificate_chain(tls, configuration.collector_cert, configuration.collector_cert, password="")
     except (ssl.SSLError, OSError) as error:
         raise OperatorError(
             "cannot load the TLS files in the configuration fields collector_authorities and collector_cert: "

@@ -10,6 +10,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host.config.schema import IssuerKeyFetcherConfiguration
 from keystead.host.config.toml_io import load
+from keystead.host.pem_files import load_ca_bundle
 from keystead.host.system import HostClock
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.tls import create_client_context
@@ -64,7 +65,7 @@ def _create_tls_context(authorities: str) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     try:
         if authorities:
-            context.load_verify_locations(authorities)
+            load_ca_bundle(context, authorities)
     except OSError as error:
         raise OperatorError(
             f"cannot use the certificates in {authorities}: {error.strerror or error}",

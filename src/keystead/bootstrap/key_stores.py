@@ -12,7 +12,7 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.service_config import load_operator_identity, parse_tcp_address
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
-from keystead.core import metrics, ports, text
+from keystead.core import metrics, ports
 from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE
 from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -22,6 +22,7 @@ from keystead.host.config import request_quotas, schema
 from keystead.host.config.schema import KeyStoreBackends
 from keystead.host.config.toml_io import load
 from keystead.host.optional_packages import format_install_command
+from keystead.host.small_files import read_certificate_file
 from keystead.persistence import domain_directory, engine, shared_store
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.sealed_file import SealedFile
@@ -239,6 +240,6 @@ def _create_proxy_backend(backing: KeyStoreBackends, directory: Path, clock: por
 
 def _read_certificates(file: Path) -> str:
     try:
-        return text.to_utf8(file.read_bytes()).decode("ascii")
+        return read_certificate_file(file).decode("ascii")
     except (OSError, ValueError):
         raise OperatorError(f"cannot read the certificates in {file}", f"specify a PEM file; {_SEE_HOW_TO}") from None

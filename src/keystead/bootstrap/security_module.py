@@ -26,10 +26,11 @@ from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_truste
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.core.text import decode_text, to_utf8
+from keystead.core.text import decode_text
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, UsageError
 from keystead.host.config.schema import AUDIT_DIRECTORY, ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE, ModuleConfiguration
 from keystead.host.config.toml_io import load
+from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import DomainId
 from keystead.primitives import process_hardening, self_test
@@ -201,7 +202,7 @@ def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> R
     pem = []
     for file in files:
         try:
-            pem.append(to_utf8(Path(file).read_bytes()))
+            pem.append(read_certificate_file(file))
         except OSError as error:
             raise OperatorError(
                 f"cannot read the root of trust {file}: {error.strerror}",

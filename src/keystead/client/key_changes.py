@@ -16,6 +16,7 @@ from keystead.client.key_names import build_new_alias, resolve_key
 from keystead.client.key_reports import build_report
 from keystead.client.output_file import create_output_file, require_unused_path
 from keystead.client.streams import read_file
+from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.advice import format_command
@@ -170,7 +171,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
     """Ask for confirmation, then suspend a key so that only the matching RSA private key can reinstate it."""
     try:
-        public_key = owner_keys.convert_public_key_to_der(read_file(file))
+        public_key = owner_keys.convert_public_key_to_der(normalize_key(read_file(file)))
     except errors.FormatError as error:
         advice = "export the public key with openssl pkey -in PRIVATE-KEY -pubout"
         raise errors.ForbiddenError(f"cannot use {file}: {error}", advice) from None
@@ -221,7 +222,7 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend", "keystead:ReinstateKey")
         secret = (
-            {"LockKey": _decrypt_reinstatement_secret(client, key_id, file, content)}
+            {"LockKey": _decrypt_reinstatement_secret(client, key_id, file, normalize_key(content))}
             if is_private_key
             else {"SealedKey": content}
         )

@@ -2,6 +2,8 @@
 
 import json
 import time
+import weakref
+from contextlib import ExitStack, suppress
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -20,6 +22,7 @@ from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_T
 from keystead.core.protocols.aws_query import decoding
 from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
 from keystead.host.advice import format_command
+from keystead.host.pem_files import open_pem_file
 from keystead.primitives.randomness import SystemRandomness
 
 _RESPONSE_TIMEOUT_SECONDS: Final = 30
@@ -65,6 +68,11 @@ class KmsClient:
         # Use no proxy for plain HTTP, which is allowed only to this computer. A proxy would see data keys, and would
         # connect to its own loopback address instead of ours.
         proxies = get_environ_proxies(endpoint) if endpoint.startswith("https:") else {}
+        if ca_bundle and endpoint.startswith("https:"):
+            files = ExitStack()
+            weakref.finalize(self, files.close)  # each new connection reads the bundle again
+            with suppress(OSError):  # the first request reports it
+                ca_bundle = files.enter_context(open_pem_file(ca_bundle))
         self._http = URLLib3Session(verify=ca_bundle or True, proxies=proxies, timeout=_RESPONSE_TIMEOUT_SECONDS)
 
     def call(self, operation: str, body: bytes) -> HttpResponse:

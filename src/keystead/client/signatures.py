@@ -2,7 +2,6 @@
 
 import hashlib
 import re
-import textwrap
 from base64 import b64decode
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,7 +14,9 @@ from keystead.client import streams
 from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
+from keystead.core.key_text import decode_binary_value, format_pem
 from keystead.core.keys import specs
+from keystead.core.text import to_utf8
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -30,8 +31,7 @@ _CHUNK_BYTES: Final = 1024 * 1024
 _DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
 """What ``openssl dgst -sha256`` verifies without further options."""
 _DIGEST_ALGORITHM_PATTERN: Final = re.compile(r"(?:RSASSA|ECDSA)_.*SHA_(256|384|512)")
-_PEM_PATTERN: Final = re.compile(rb"-----BEGIN PUBLIC KEY-----(.*?)-----END PUBLIC KEY-----", re.DOTALL)
-_PEM_LINE_CHARACTERS: Final = 64
+_TEXT_PATTERN: Final = re.compile(rb"[\s -~]*")
 
 
 class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,7 +77,7 @@ def sign_file(connection: ConnectionOptions, key: str, options: SignatureOptions
 
 def verify_with_service(connection: ConnectionOptions, key: str, options: SignatureOptions) -> int:
     """Have the service verify a signature; raises ForbiddenError if it is invalid, and OperatorError."""
-    signature = _read_small_file(options.choose_signature_file())
+    signature = _read_signature(options.choose_signature_file())
     with streams.open_source(options.source) as source, connect(connection) as client:
         arn, algorithm = _describe_signing_key(client, key, options.algorithm)
         kind, message = _read_message(source, algorithm)
@@ -93,12 +93,10 @@ def verify_with_service(connection: ConnectionOptions, key: str, options: Signat
 
 
 def verify_offline(public_key_file: str, options: SignatureOptions) -> int:
-    """Verify a signature with a public key in PEM or DER; raises ForbiddenError if it is invalid, and OperatorError."""
-    signature = _read_small_file(options.choose_signature_file())
-    content = _read_small_file(public_key_file)
-    pem = _PEM_PATTERN.search(content)
+    """Verify a signature with a public key file; raises ForbiddenError if it is invalid, and OperatorError."""
+    signature = _read_signature(options.choose_signature_file())
+    public = _read_binary_value(public_key_file)
     try:
-        public = content if pem is None else b64decode(pem[1])
         spec = public_keys.identify_signing_key_spec(public)
     except (errors.FormatError, ValueError):
         raise errors.ForbiddenError(
@@ -119,12 +117,11 @@ def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) 
     """Print the public key of an asymmetric key in PEM; raises OperatorError."""
     with connect(connection) as client:
         response = client.request("GetPublicKey", KeyId=expand_key_name(key))
-    body = textwrap.wrap(response["PublicKey"], _PEM_LINE_CHARACTERS)
-    lines = ["-----BEGIN PUBLIC KEY-----", *body, "-----END PUBLIC KEY-----"]
+    pem = format_pem("PUBLIC KEY", response["PublicKey"]).decode()
     if as_json:
-        print_json({"key": response["KeyId"], "public_key": "\n".join([*lines, ""])})
+        print_json({"key": response["KeyId"], "public_key": pem})
     else:
-        print_lines(*lines)
+        print_lines(*pem.splitlines())
     return ExitStatus.DONE
 
 
@@ -168,9 +165,24 @@ def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, 
     return "DIGEST", digest.digest()
 
 
-def _read_small_file(name: str) -> bytes:
+def _read_signature(name: str) -> bytes:
+    signature = _read_binary_value(name)
+    if _TEXT_PATTERN.fullmatch(to_utf8(signature)):
+        raise errors.ForbiddenError(
+            f"{streams.describe_source(name)} is not a signature, so nothing was verified",
+            "name a file with only the signature, in binary, Base64 or hexadecimal",
+        )
+    return signature
+
+
+def _read_binary_value(name: str) -> bytes:
     with streams.open_source(name) as source:
-        return _read_at_most(source, _MAX_SMALL_FILE_BYTES)
+        content = _read_at_most(source, _MAX_SMALL_FILE_BYTES + 1)
+    if len(content) > _MAX_SMALL_FILE_BYTES:
+        raise errors.ForbiddenError(
+            f"{streams.describe_source(name)} is too large for a signature or a public key", "check the path"
+        )
+    return decode_binary_value(content)
 
 
 def _read_at_most(source: streams.CountingSource, size: int) -> bytes:

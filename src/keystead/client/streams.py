@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 
 from keystead import errors
 from keystead.client.output_file import BINARY_FLAG, create_output_file
-from keystead.host.small_files import read_small_file
+from keystead.host.small_files import MAX_FILE_BYTES, read_small_file
 
 STANDARD_STREAM_ARGUMENT: Final = "-"
 STDIN_DESCRIPTOR: Final = 0
@@ -60,10 +60,10 @@ def open_source(source: str) -> Iterator[CountingSource]:
         yield opened
 
 
-def read_file(path: Path) -> bytes:
+def read_file(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return the content of a small file that the user has named; raises NotFoundError."""
     try:
-        return read_small_file(path)
+        return read_small_file(path, max_bytes)
     except OSError as error:
         raise _build_read_error(str(path), error) from None
 

@@ -18,7 +18,10 @@ from keystead.host.advice import format_command
 from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
+from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostDisk
+from keystead.host.terminal import print_message
+from keystead.primitives.tls import create_client_context
 
 T = TypeVar("T", bound=msgspec.Struct)
 
@@ -147,9 +150,19 @@ def choose_ca_bundle(certificate: Path | None) -> str:
     from keystead.primitives.certificates import is_self_signed  # noqa: PLC0415 - slow to import
 
     try:
-        return str(certificate) if is_self_signed(certificate.read_bytes()) else ""
+        return str(certificate) if is_self_signed(read_certificate_file(certificate)) else ""
     except OSError:
         return ""
+
+
+def warn_of_unreadable_ca_bundle(certificate: Path | None) -> None:
+    """Warn if clients need a server's certificate file, but only Keystead can read its layout."""
+    if not choose_ca_bundle(certificate):
+        return
+    try:
+        create_client_context(cafile=str(certificate))
+    except OSError:
+        print_message(f"warning: AWS clients cannot read {certificate} as AWS_CA_BUNDLE; save it as plain PEM in ASCII")
 
 
 def _derive_url(
@@ -163,7 +176,7 @@ def _derive_url(
 
         recorded_name = urlsplit(recorded_url).hostname or ""
         try:
-            names = read_subject_names((root / server.tls_cert.lstrip("/")).read_bytes())
+            names = read_subject_names(read_certificate_file(root / server.tls_cert.lstrip("/")))
         except (OSError, FormatError):  # such as in a container that does not have the file
             names = (recorded_name,) if recorded_name else ()
         if recorded_name in names:  # clients already use it

@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, cast
 
 from keystead.errors import ForbiddenError, OperatorError
+from keystead.host.pem_files import load_certificate_chain
+from keystead.host.small_files import read_certificate_file
 
 ALL_ADDRESSES: Final = "::"
 """Linux accepts both IPv6 and IPv4 connections at this address, unless net.ipv6.bindv6only is set."""
@@ -116,7 +118,7 @@ class ReloadableCertificate:
         self._file_versions = _stat_certificate_files(self._files)
         self.context = load_tls_context(*self._files)
         """The context for the server. Its SNI callback switches each new connection to the newest certificate."""
-        self._chain = Path(certificate).read_bytes()
+        self._chain = read_certificate_file(certificate)
         self._newest_context = self.context
         self.context.sni_callback = self._select_context
 
@@ -129,7 +131,7 @@ class ReloadableCertificate:
         if versions == self._file_versions:
             return False
         self._newest_context = load_tls_context(*self._files)
-        self._chain = Path(self._files[0]).read_bytes()
+        self._chain = read_certificate_file(self._files[0])
         self._file_versions = versions
         return True
 
@@ -204,9 +206,7 @@ def load_tls_context(certificate: str, key: str) -> ssl.SSLContext:
         )
 
     try:
-        for file in (certificate, key):
-            Path(file).read_bytes()  # OpenSSL's error does not name the file
-        context.load_cert_chain(certificate, key, reject_passphrase)
+        load_certificate_chain(context, certificate, key, reject_passphrase)
     except ssl.SSLError as error:
         mismatch = error.reason == "KEY_VALUES_MISMATCH"
         why = "the key belongs to another certificate" if mismatch else "they are not both PEM"

@@ -4,14 +4,26 @@ import errno
 from pathlib import Path
 from typing import Final
 
+from keystead.core.key_text import normalize_key
+
 MAX_FILE_BYTES: Final = 4 * 1024 * 1024
 """More than ten times a system's bundle of certificate authorities."""
 
 
-def read_small_file(path: Path | str) -> bytes:
+def read_small_file(path: Path | str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
     """Return the exact content of a file or pipe; raises OSError, also for one that is too large or endless."""
     with Path(path).open("rb") as file:
-        content = file.read(MAX_FILE_BYTES + 1)
-    if len(content) > MAX_FILE_BYTES:
-        raise OSError(errno.EFBIG, f"the file is larger than {MAX_FILE_BYTES >> 20} MiB", str(path))
+        content = file.read(max_bytes + 1)
+    if len(content) > max_bytes:
+        raise OSError(errno.EFBIG, f"the file is larger than {max_bytes >> 20} MiB", str(path))
     return content
+
+
+def read_key_file(path: Path | str, label: str = "") -> bytes:
+    """Return the key in a file as ``normalize_key`` does; raises OSError."""
+    return normalize_key(read_small_file(path), label)
+
+
+def read_certificate_file(path: Path | str) -> bytes:
+    """Return a certificate file as PEM, including any private key in it; raises OSError."""
+    return read_key_file(path, "CERTIFICATE")

@@ -102,8 +102,8 @@ def test_a_file_is_read_the_same_in_every_encoding(tmp_path: Path, kind: str, sa
         ("configuration", 'account = "1",', r"file is not TOML: .*line 1, column 14\)"),
         (
             "public key",
-            ADA.openssh_public_key.replace("AAAA", "AA\u200bAA"),
-            r"file, line 1, column 15 \(ZERO WIDTH SPACE\)",
+            ADA.openssh_public_key.replace("AAAA", "AA\u2013AA"),
+            r"file, line 1, column 15 \(EN DASH\)",
         ),
         ("new passphrase", "six\u00a0words that dice have chosen", r"line 1, column 4 \(NO-BREAK SPACE\)"),
     ],

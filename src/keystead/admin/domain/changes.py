@@ -3,6 +3,7 @@
 Each function raises FormatError for a name or ID that is not in the domain.
 """
 
+import os
 import re
 from collections.abc import Collection, Sequence
 from pathlib import Path
@@ -15,8 +16,12 @@ from keystead.core.domain import change_preview, change_request, quorum, rule_sy
 from keystead.core.domain.changes import could_removal_lose_hsm_keys
 from keystead.core.domain.placement import Attributes, ModuleOrOperatorAttributes
 from keystead.core.domain.state import DomainState, MemberRole, Operator, Permission
-from keystead.core.text import decode_text, find_lookalike
+from keystead.core.key_text import (
+    parse_openssh_public_key,
+)
+from keystead.core.text import find_lookalike, to_utf8
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorPublicKey
 
@@ -83,9 +88,9 @@ def _read_public_key(file: str | Path) -> OperatorPublicKey:
     """Parse a file, or the key itself: in a pod, standard input already carries the signing key."""
     text = str(file)
     try:
-        if not _PUBLIC_KEY_LINE_PATTERN.match(text):
-            text = decode_text(Path(file).read_bytes())
-        return OperatorPublicKey.from_line(text)
+        content = os.fsencode(text) if _PUBLIC_KEY_LINE_PATTERN.match(text) else read_small_file(file)
+        text = to_utf8(content).decode(errors="replace")
+        return parse_openssh_public_key(content)
     except OSError as error:
         raise NotFoundError(f"cannot read {file}: {error.strerror}", _PUBLIC_KEY_ADVICE) from None
     except FormatError as error:

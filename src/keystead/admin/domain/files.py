@@ -14,6 +14,7 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, ChangeRequest, OperatorSignature
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.encoding import MAX_DOCUMENT_BYTES, DocumentCodec
+from keystead.core.key_text import normalize_key
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import safe_paths
@@ -83,7 +84,7 @@ def append_suffix(path: Path, suffix: str) -> Path:
 
 def _read_signature(path: Path) -> OperatorSignature:
     try:
-        signature = dearmor(decode_text(read_document(path)))
+        signature = dearmor(decode_text(normalize_key(read_document(path))))
         return OperatorSignature(derive_operator_id(read_signer_public_key(SSHSIG_NAMESPACE, signature)), signature)
     except FormatError as error:
         raise ForbiddenError(

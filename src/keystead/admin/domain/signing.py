@@ -1,12 +1,13 @@
 """Signs with an operator's key, which can be in a file (with or without a passphrase), ssh-agent or a FIDO device."""
 
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
 from keystead.admin.domain import files
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE
-from keystead.core.text import to_utf8
+from keystead.core.key_text import normalize_key, parse_openssh_public_key
 from keystead.errors import (
     ForbiddenError,
     FormatError,
@@ -17,9 +18,11 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host import endpoint
+from keystead.host.pem_files import HAS_MEMORY_FILES, open_memory_file
 from keystead.host.service_names import COORDINATOR_SERVICE, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
+from keystead.host.small_files import read_small_file
 from keystead.host.terminal import choose_error_type
-from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, dearmor, read_signer_public_key, verify_sshsig
+from keystead.primitives.openssh import OperatorKey, dearmor, read_signer_public_key, verify_sshsig
 
 SSH_KEYGEN: Final = "ssh-keygen"
 SIGNING_TIMEOUT_SECONDS: Final = 120.0
@@ -27,19 +30,29 @@ SIGNING_TIMEOUT_SECONDS: Final = 120.0
 _OPENSSH_KEY_HEADER: Final = b"-----BEGIN OPENSSH PRIVATE KEY-----"
 
 
-def sign_with_ssh_keygen(key: Path, namespace: str, message: bytes, *, in_agent: bool = False) -> bytes:
+def sign_with_ssh_keygen(
+    key: Path, namespace: str, message: bytes, *, in_agent: bool = False, repaired: bytes = b""
+) -> bytes:
     """Sign with ssh-keygen, and return the verified SSHSIG signature, not armored.
 
-    ``key`` is a private key file, or the public key file of a key in ssh-agent.
+    ``key`` is a private key file, or the public key file of a key in ssh-agent. If ``repaired`` is given,
+    ssh-keygen reads that in place of the file.
 
     Raises PeerUnavailable if ssh-keygen fails, FormatError for an unsupported key type, and SignatureError for an
     invalid signature. The signature is verified immediately, while the user still has the device at hand.
     """
-    command = (SSH_KEYGEN, "-q", *(("-U",) if in_agent else ()), "-Y", "sign", "-n", namespace, "-f", str(key))
+    command = (SSH_KEYGEN, "-q", *(("-U",) if in_agent else ()), "-Y", "sign", "-n", namespace, "-f")
     try:
-        result = subprocess.run(  # noqa: S603 - no shell; a fixed program with a path and a constant
-            command, input=message, stdout=subprocess.PIPE, check=False, timeout=SIGNING_TIMEOUT_SECONDS
-        )
+        with open_memory_file(repaired) if repaired and HAS_MEMORY_FILES else nullcontext() as copy:
+            file, inherited = (str(key), ()) if copy is None else (f"/proc/self/fd/{copy}", (copy,))
+            result = subprocess.run(  # noqa: S603 - no shell; a fixed program with a path and a constant
+                (*command, file),
+                input=message,
+                stdout=subprocess.PIPE,
+                check=False,
+                timeout=SIGNING_TIMEOUT_SECONDS,
+                pass_fds=inherited,
+            )
     except FileNotFoundError:
         raise PeerUnavailable("ssh-keygen (OpenSSH) is not installed") from None
     except subprocess.TimeoutExpired:
@@ -58,7 +71,7 @@ def load_key(path: Path) -> OperatorKey:
 
 def _parse_key(path: Path, content: bytes) -> OperatorKey:
     try:
-        return OperatorKey.load(content)
+        return OperatorKey.load(normalize_key(content))
     except FormatError as error:
         raise ForbiddenError(
             f"{path}: {error}",
@@ -91,33 +104,44 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
 
 def sign_with_key_file(path: Path, encoded: bytes) -> bytes:
     """Sign with a key file, through ssh-keygen if it has a passphrase or is a FIDO key. Raises OperatorError."""
-    content = _read_key_file(path)
+    saved = _read_key_file(path)
+    content = normalize_key(saved)
     if not content.startswith(_OPENSSH_KEY_HEADER):
         raise ForbiddenError(f"{path} is not an OpenSSH private key file", "specify the private key, not the .pub file")
     try:
         return OperatorKey.load(content).sign(SSHSIG_NAMESPACE, encoded)
     except FormatError:
         return _sign_request_with_ssh_keygen(
-            path, encoded, "enter its passphrase or touch the device when ssh-keygen asks, or use --agent"
+            path,
+            encoded,
+            "enter its passphrase or touch the device when ssh-keygen asks, or use --agent",
+            repaired=b"" if content == saved else content,
         )
 
 
 def sign_with_agent(public_key: Path, encoded: bytes) -> bytes:
     """Sign with a key in ssh-agent, given by its public key file; raises OperatorError."""
+    saved = _read_key_file(public_key)
     try:
-        OperatorPublicKey.from_line(_read_key_file(public_key).decode("utf-8", "replace"))
+        line = parse_openssh_public_key(saved).to_line().encode()
     except FormatError as error:
         raise ForbiddenError(
             f"{public_key}: {error}", "run 'ssh-add -L', and use one of the public keys that it lists"
         ) from None
     return _sign_request_with_ssh_keygen(
-        public_key, encoded, "run 'ssh-add -L', and use one of the public keys that it lists", in_agent=True
+        public_key,
+        encoded,
+        "run 'ssh-add -L', and use one of the public keys that it lists",
+        in_agent=True,
+        repaired=b"" if saved.startswith(line) else line,
     )
 
 
-def _sign_request_with_ssh_keygen(key: Path, encoded: bytes, next_step: str, *, in_agent: bool = False) -> bytes:
+def _sign_request_with_ssh_keygen(
+    key: Path, encoded: bytes, next_step: str, *, repaired: bytes, in_agent: bool = False
+) -> bytes:
     try:
-        return sign_with_ssh_keygen(key, SSHSIG_NAMESPACE, encoded, in_agent=in_agent)
+        return sign_with_ssh_keygen(key, SSHSIG_NAMESPACE, encoded, in_agent=in_agent, repaired=repaired)
     except SignatureError as error:
         raise ForbiddenError(
             f"the signature is not valid: {error}",
@@ -129,6 +153,6 @@ def _sign_request_with_ssh_keygen(key: Path, encoded: bytes, next_step: str, *, 
 
 def _read_key_file(path: Path) -> bytes:
     try:
-        return to_utf8(path.read_bytes())
+        return read_small_file(path)
     except OSError as error:
         raise NotFoundError(f"cannot read {path}: {error.strerror}", "specify an operator's key file") from None

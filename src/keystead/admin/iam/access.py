@@ -17,6 +17,7 @@ from keystead.client.streams import read_file
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, JOBS_BY_KEY_USAGE
 from keystead.core.identities.principals import AccessKey, Identities, Identity
+from keystead.core.key_text import normalize_key
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import is_key_id, parse_arn
@@ -253,7 +254,7 @@ def _read_certificates(ca_bundle: str) -> bytes:
     if not ca_bundle:
         return b""
     try:
-        return extract_certificates(read_file(Path(ca_bundle)))
+        return extract_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
     except errors.FormatError:
         raise errors.ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle") from None
 

@@ -28,6 +28,7 @@ from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.advice import complete_commands
 from keystead.host.service_user import act_as_owner
+from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.credentials import ProcessCredentials, print_credentials
 from keystead.output.formatting import (
@@ -51,10 +52,10 @@ _HIGHEST_CHARACTER_IN_POLICIES: Final = "\xff"
 _COMPACT_JSON_INDENT: Final = -1
 
 
-def read_text(path: Path) -> str:
+def read_text(path: Path, max_bytes: int = MAX_FILE_BYTES) -> str:
     """Return the text of a file; raises OperatorError if the file cannot be read or decoded."""
     try:
-        return decode_text(read_file(path))
+        return decode_text(read_file(path, max_bytes))
     except errors.FormatError as error:
         raise errors.ForbiddenError(f"{path}, {error}", "save the file as UTF-8") from None
 

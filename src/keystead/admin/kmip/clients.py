@@ -18,6 +18,7 @@ from keystead.admin.kmip.server import ServerDescription, describe_server
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.principals import ClientCertificate, Identities, Identity
 from keystead.core.identities.session import format_iso_time
+from keystead.core.key_text import normalize_key
 from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS, KMIP_POLICY_NAME
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, RepositoryError, UsageError
 from keystead.host.data_directory import locate_repository
@@ -177,10 +178,10 @@ def _prepare_certificate(
             raise UsageError("--days cannot change the expiry date of an existing certificate", "omit --days")
         if options.uses_rsa:
             raise UsageError("--rsa cannot change the key of an existing certificate", "omit --rsa")
-        content = files.read_document(options.certificate)
+        content = normalize_key(files.read_document(options.certificate), "CERTIFICATE")
         try:
             existing = ClientCertificate(*read_client_certificate(content))
-            return existing, extract_certificates(content) if b"-----BEGIN" in content else _encode_pem(existing), {}
+            return existing, extract_certificates(content), {}
         except FormatError as error:
             raise ForbiddenError(
                 f"{options.certificate}: {error}", "specify the client's TLS certificate with --certificate"

@@ -15,6 +15,7 @@ from keystead.core.kmip.ttlv import Item
 from keystead.errors import KmipError, NotFoundError, UnreachableError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.config.schema import KMIP_PORT
+from keystead.host.pem_files import load_ca_bundle, load_certificate_chain
 
 _TIMEOUT_SECONDS: Final = 60.0
 _MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
@@ -123,11 +124,11 @@ def _load_context(access: ServerAccess) -> ssl.SSLContext:
         if isinstance(access.authority, bytes):
             context.load_verify_locations(cadata=access.authority.decode())
         else:
-            context.load_verify_locations(access.authority)
+            load_ca_bundle(context, access.authority)
     except OSError as error:
         raise NotFoundError(f"cannot load the CA {access.authority!s}: {error}", "specify a PEM file") from None
     try:
-        context.load_cert_chain(access.certificate, access.key)
+        load_certificate_chain(context, access.certificate, access.key)
     except OSError as error:
         raise NotFoundError(
             f"cannot load the certificate {access.certificate} with the key {access.key}: {error}",

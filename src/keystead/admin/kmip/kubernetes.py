@@ -35,6 +35,8 @@ _INPUT_ADVICE: Final = (
     f"secret/{_FRONT_END_SECRET_NAME} --output json"
 )
 Configuration = TypeVar("Configuration", bound=msgspec.Struct)
+_MAX_LIST_BYTES: Final = 128 * 1024 * 1024
+"""The list can have the objects of a whole cluster."""
 
 
 class _Metadata(msgspec.Struct, frozen=True):
@@ -94,7 +96,7 @@ def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, a
 
 def _read_objects(source: Path) -> tuple[_ConfigMap, _Secret]:
     try:
-        items = msgspec.json.decode(read_text(source), type=_ObjectList).items
+        items = msgspec.json.decode(read_text(source, _MAX_LIST_BYTES), type=_ObjectList).items
     except msgspec.DecodeError:
         raise ForbiddenError(f"{source} is not a JSON list of ConfigMaps and Secrets", _INPUT_ADVICE) from None
     by_name = {item.metadata.name: item for item in items}

@@ -10,6 +10,7 @@ from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.listener import choose_public_host_name
+from keystead.host.small_files import read_certificate_file
 from keystead.primitives.certificates import extract_certificates, read_subject_names
 
 
@@ -31,7 +32,7 @@ def describe_server(data: Path) -> ServerDescription:
     configuration = load(path, schema.KmipConfiguration)
     try:
         # An operator may keep the private key in the same file, and that must not reach a client.
-        certificate = extract_certificates((data / configuration.tls_cert).read_bytes())
+        certificate = extract_certificates(read_certificate_file(data / configuration.tls_cert))
     except (OSError, FormatError):  # in Kubernetes, only the service's own pods have it
         return ServerDescription(configuration.port)
     host = choose_public_host_name(configuration.host, read_subject_names(certificate))

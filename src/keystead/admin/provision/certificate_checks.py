@@ -11,6 +11,7 @@ from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import listener
 from keystead.host.config.service_table import SERVICES
+from keystead.host.endpoint import warn_of_unreadable_ca_bundle
 from keystead.host.service_user import act_as_user
 
 _TLS_NAME_PATTERN: Final = re.compile(r"(\*\.)?[A-Za-z0-9._-]+|[0-9A-Fa-f.]*(?::[0-9A-Fa-f.]*){2,8}")
@@ -42,6 +43,7 @@ def check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
             "give absolute paths for the certificate and key",
         )
     listener.load_tls_context(str(prepend_root_directory(root, certificate)), str(prepend_root_directory(root, key)))
+    warn_of_unreadable_ca_bundle(prepend_root_directory(root, certificate))
 
 
 def require_readable_by_service(service: str, paths: Iterable[Path | str | None], root: Path) -> None:

@@ -20,6 +20,7 @@ from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.config.service_table import TLS_KEY_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
+from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.certificates import create_self_signed, read_expiry
@@ -200,7 +201,10 @@ def _is_certificate_usable(root: Path, path: Path, services: Sequence[str], name
         has_names = set(up.read_certificate_names(certificate)) == set(names)
     except (OperatorError, OSError):
         return False
-    return has_names and read_expiry(certificate.read_bytes()) - HostClock().now() / 1000 > _RENEWAL_PERIOD_SECONDS
+    return (
+        has_names
+        and read_expiry(read_certificate_file(certificate)) - HostClock().now() / 1000 > _RENEWAL_PERIOD_SECONDS
+    )
 
 
 def _restart_services(root: Path, services: Sequence[str]) -> None:

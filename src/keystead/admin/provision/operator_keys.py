@@ -7,11 +7,14 @@ from pathlib import Path
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
 from keystead.core.domain.state import DomainState, Operator, derive_operator_id
-from keystead.core.text import to_utf8
+from keystead.core.key_text import (
+    normalize_key,
+)
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusal
 from keystead.host import safe_paths, service_names
 from keystead.host.advice import format_command
 from keystead.host.setup_record import read_setup_record
+from keystead.host.small_files import MAX_FILE_BYTES
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorKey
@@ -20,7 +23,9 @@ from keystead.primitives.openssh import OperatorKey
 def find_operator_of_key(path: Path, state: DomainState) -> Operator | None:
     """Return the operator whose private key is in a file; None for any other file."""
     try:
-        key = OperatorKey.load(to_utf8(safe_paths.read_shared_file(path)))
+        if path.stat().st_size > MAX_FILE_BYTES:
+            return None
+        key = OperatorKey.load(normalize_key(safe_paths.read_shared_file(path)))
     except (OSError, Refusal, OperatorError):
         return None
     return state.find_operator(derive_operator_id(key.public_key))

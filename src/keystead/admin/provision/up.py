@@ -25,8 +25,10 @@ from keystead.host.data_directory import (
     check_account_and_regions,
     list_region_directories,
 )
+from keystead.host.endpoint import warn_of_unreadable_ca_bundle
 from keystead.host.listener import bind_listener, choose_public_host_name, require_tls_unless_loopback
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
+from keystead.host.small_files import read_certificate_file
 from keystead.persistence.engine import format_display_name, is_postgresql_url
 
 SUPERVISE_COMMAND: Final = "supervise"
@@ -196,6 +198,7 @@ def build_plan(
     directory.check_new_regions(regions)
     _check_files(options)
     names = () if options.tls_cert is None else read_certificate_names(options.tls_cert)
+    warn_of_unreadable_ca_bundle(options.tls_cert)
     checked = {
         **{
             name: _resolve_tls_paths_and_names(server, options.host, names)
@@ -318,11 +321,9 @@ def read_certificate_names(certificate: Path) -> tuple[str, ...]:
 
     path = _resolve_file(certificate)
     try:
-        return read_subject_names(path.read_bytes())
+        return read_subject_names(read_certificate_file(path))
     except (OSError, FormatError):
-        raise NotFoundError(
-            f"cannot read a certificate in {path}", "name a PEM file with --tls-cert, saved as ASCII or UTF-8"
-        ) from None
+        raise NotFoundError(f"cannot read a certificate in {path}", "name a PEM file with --tls-cert") from None
 
 
 def _check_files(options: UpOptions) -> None:

@@ -7,8 +7,12 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.key_text import (
+    find_age_identities,
+)
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host.safe_paths import read_regular_file, write_new_file
+from keystead.host.small_files import read_small_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
 from keystead.primitives import age
@@ -23,7 +27,6 @@ WRITER_DIRECTORY: Final = Path("backup-writer")
 KEYS_FILE: Final = WRITER_DIRECTORY / "keys"
 _FINGERPRINT_BYTES: Final = 8
 _TAG_KEY_BYTES: Final = 32
-_MAX_KEY_FILE_BYTES: Final = 64 * 1024
 
 
 @dataclass(frozen=True)
@@ -85,13 +88,13 @@ def add_recipient(keys: WriterKeys, identity: age.Identity) -> WriterKeys:
 def read_recovery_key(path: Path) -> age.Identity:
     """Return the key in an age identity file, which may be a pipe; raises OperatorError."""
     try:
-        with path.open("rb") as file:
-            text = file.read(_MAX_KEY_FILE_BYTES).decode("utf-8-sig", errors="replace")
+        lines = find_age_identities(read_small_file(path))
     except OSError as error:
         raise NotFoundError(
             f"cannot read the recovery key {path}: {error.strerror}", "check the path after --recovery-key"
         ) from None
-    lines = [line.strip() for line in text.splitlines() if not line.startswith("#")]
+    if len(lines) > 1:
+        raise ForbiddenError(f"{path} has {len(lines)} recovery keys", "save each key in a file of its own")
     try:
         return age.Identity.parse("".join(lines))
     except FormatError:

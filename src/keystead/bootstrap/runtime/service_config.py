@@ -16,9 +16,9 @@ import msgspec
 from keystead.bootstrap.runtime.polling import reload_periodically
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.domain.state import derive_operator_id
-from keystead.core.text import to_utf8
 from keystead.errors import FormatError, OperatorError, Refusal, SealError
 from keystead.host.config import other_hosts, schema
+from keystead.host.small_files import read_key_file
 from keystead.identifiers import Region, is_region
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey
@@ -33,7 +33,7 @@ Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 def load_operator_identity(key_file: str) -> OperatorIdentity:
     """Load the operator identity from an OpenSSH private key file; raises OperatorError."""
     try:
-        key = OperatorKey.load(to_utf8(Path(key_file).read_bytes()))
+        key = OperatorKey.load(read_key_file(key_file))
     except OSError as error:
         raise OperatorError(
             f"cannot read the operator key {key_file}: {error.strerror}", "check the configuration field operator_key"

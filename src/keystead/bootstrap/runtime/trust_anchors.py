@@ -11,11 +11,14 @@ from typing import Final
 
 from keystead.bootstrap.runtime.polling import reload_periodically
 from keystead.core.domain.state import DomainState
-from keystead.core.text import decode_text
+from keystead.core.key_text import (
+    parse_openssh_public_key,
+)
 from keystead.errors import FormatError, OperatorError, Refusal
 from keystead.host import system
 from keystead.host.config import schema
 from keystead.host.config.toml_io import load
+from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainId, Region
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorPublicKey
@@ -27,7 +30,7 @@ _DOMAIN_LOAD_ERROR_HINT: Final = "correct the configuration, or copy the domain 
 def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
     """Load the public key file that the configuration field ``field`` names; raises OperatorError."""
     try:
-        return OperatorPublicKey.from_line(decode_text(file.read_bytes()))
+        return parse_openssh_public_key(read_small_file(file))
     except (OSError, ValueError, FormatError):
         raise OperatorError(
             f"{file} is not the OpenSSH public key of a service",

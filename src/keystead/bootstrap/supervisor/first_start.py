@@ -26,6 +26,7 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
 from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
+from keystead.host.small_files import read_key_file
 from keystead.identifiers import AccountId, DomainId
 from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis_document
 from keystead.persistence.domain_tokens import is_database_unused
@@ -372,7 +373,7 @@ def _load_signing_key_of_service(
 def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -> OperatorKey:
     """Return the operator key in a file. If there is none, create it, with its public key beside it."""
     if path.exists():
-        return OperatorKey.load(path.read_bytes())
+        return OperatorKey.load(read_key_file(path))
     key = OperatorKey.generate(randomness, f"keystead {name}")
     disk = system.HostDisk(path.parent)
     disk.write(f"{service_names.OPERATOR_KEY_FILE}.pub", f"{key.public_key.to_line(f'keystead {name}')}\n".encode())

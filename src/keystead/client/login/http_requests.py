@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from urllib.parse import SplitResult, urlencode, urlsplit
 
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
+from keystead.host.pem_files import load_ca_bundle
 from keystead.primitives.tls import create_client_context
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
@@ -86,7 +87,7 @@ def _create_tls_context(ca_bundle: str) -> ssl.SSLContext:
     tls = create_client_context()
     try:
         if ca_bundle:
-            tls.load_verify_locations(ca_bundle)
+            load_ca_bundle(tls, ca_bundle)
     except OSError as error:
         raise NotFoundError(
             f"cannot use the certificates in {ca_bundle}: {error.strerror}", "name a PEM file as the CA bundle"

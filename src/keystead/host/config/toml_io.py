@@ -10,6 +10,7 @@ import msgspec
 
 from keystead.core.text import decode_text, get_character_name
 from keystead.errors import FormatError, NotFoundError, OperatorError
+from keystead.host.small_files import read_small_file
 
 _ERROR_POSITION_PATTERN: Final = re.compile(r"at line (\d+), column (\d+)")
 _BARE_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]+")
@@ -20,8 +21,7 @@ Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 def load(path: Path, schema_type: type[Configuration]) -> Configuration:
     """Read a configuration file; raises OperatorError naming the file and the invalid field."""
     try:
-        with path.open("rb") as file:
-            content = file.read()
+        content = read_small_file(path)
     except FileNotFoundError:
         raise NotFoundError(f"there is no configuration file {path}", "check the path after --config") from None
     except OSError as error:

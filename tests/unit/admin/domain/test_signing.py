@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from keystead.admin.domain import files
-from keystead.admin.domain.signing import sign_with_ssh_keygen
+from keystead.admin.domain.signing import sign_with_key_file, sign_with_ssh_keygen
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import CODEC, SSHSIG_NAMESPACE
 from keystead.core.domain.quorum import QuorumRules
@@ -257,3 +257,17 @@ def test_a_signature_of_another_message_from_ssh_keygen_is_refused(keys, monkeyp
     monkeypatch.setattr(subprocess, "run", lambda command, **options: run(command, **options | {"input": b"other"}))
     with pytest.raises(SignatureError):
         sign_with_ssh_keygen(keys / "ada", "keystead-test", b"message")
+
+
+def test_ssh_keygen_signs_with_a_protected_key_that_was_saved_on_one_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key, prompt = tmp_path / "key", tmp_path / "prompt"
+    run_ssh_keygen("-t", "ed25519", "-a", "1", "-N", PASSPHRASE, "-f", str(key))
+    prompt.write_text(f"#!/bin/sh\necho {PASSPHRASE}\n")
+    prompt.chmod(0o700)
+    monkeypatch.setenv("SSH_ASKPASS", str(prompt))
+    monkeypatch.setenv("SSH_ASKPASS_REQUIRE", "force")
+    expected = sign_with_key_file(key, b"request")
+    key.write_text(key.read_text().replace("\n", " "))
+    assert sign_with_key_file(key, b"request") == expected
