@@ -440,6 +440,12 @@ class NotAgreed(EndNotDue):
     number = 99
 
 
+class DeletionIsFinal(ShreddingError):
+    """Not even a quorum can bring the key back; the message gives the reason."""
+
+    number = 183
+
+
 class RotationNotDue(Refusal):
     """The key is not due for automatic rotation, or is not enabled."""
 

@@ -9,11 +9,9 @@ import time
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-import botocore.auth
 import pytest
 
 from keystead.admin.provision.optional_identity import check_identity_service_listed
@@ -39,6 +37,7 @@ from tests.acceptance.service import (
     run_keystead_command,
     running_keystead,
 )
+from tests.acceptance.shifted_clock import shift_clock
 from tests.postgresql import running_server
 from tests.simulators.soft_hsm import LIBRARY
 
@@ -50,15 +49,6 @@ JOURNAL_ARCHIVE = RELEASES / "4" / "installation.tar.xz"
 TARGET_ARCHIVE = RELEASES / "5" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
-SHIFTED_CLOCK_SCRIPT = """
-import time
-
-def shift(read, offset):
-    return lambda: read() + offset
-
-time.time = shift(time.time, {offset_seconds})
-time.time_ns = shift(time.time_ns, {offset_seconds} * 1_000_000_000)
-"""
 
 
 @pytest.fixture
@@ -282,14 +272,9 @@ def test_released_temporary_credentials_keep_their_state(
 ) -> None:
     """They last 36 hours at most, so the clocks of the service and the client go back to the day of the release."""
     offset_seconds = int(released.then["temporary_at"] - time.time())
-    clock = released.folder / "clock"
-    clock.mkdir()
-    (clock / "sitecustomize.py").write_text(SHIFTED_CLOCK_SCRIPT.format(offset_seconds=offset_seconds))
-    monkeypatch.setattr(
-        botocore.auth, "get_current_datetime", lambda: datetime.fromtimestamp(time.time() + offset_seconds, UTC)
-    )
+    environment = shift_clock(released.folder / "clock", offset_seconds, monkeypatch)
     kmip = KMIP_OPTIONS if "kmip_clients" in released.then else ()
-    with running_keystead(released.data, *IDENTITY_OPTIONS, *kmip, environment={"PYTHONPATH": str(clock)}) as service:
+    with running_keystead(released.data, *IDENTITY_OPTIONS, *kmip, environment=environment) as service:
         assert_responses_are_unchanged(released, service, released.then["temporary"])
 
 

@@ -22,6 +22,7 @@ from keystead.core.keys.metadata import (
     LastUseOfKeyVersion,
     MultiRegionState,
     ReplayProtectionEntry,
+    Tombstone,
     encode_metadata,
 )
 from keystead.core.keys.record import (
@@ -148,6 +149,7 @@ def generate() -> list[Vector]:
             "three signers", "refused", encode_metadata(changed(metadata, format=4, signers=(bytes(32), *_SIGNERS)))
         ),
         *_make_kmip_vectors(metadata),
+        *_make_tombstone_vectors(metadata),
         _make_vector("token of removed material", "refused", lacking, {1: _TOKENS[1]}),
         _make_vector("another token of what waits", "refused", rotatable, {0: _TOKENS[1]}),
         _make_vector("token of what does not wait", "refused", lacking, {0: _TOKENS[2]}),
@@ -205,6 +207,20 @@ def _make_kmip_vectors(ordinary: KeyMetadata) -> list[Vector]:
         _make_vector(
             "format 5 without a KMIP object", "refused", encode_metadata(msgspec.structs.replace(ordinary, format=5))
         ),
+    ]
+
+
+def _make_tombstone_vectors(ordinary: KeyMetadata) -> list[Vector]:
+    def encode(tombstone: Tombstone | None, shredded: int = 2) -> bytes:
+        return encode_metadata(msgspec.structs.replace(ordinary, format=7, shredded=shredded, tombstone=tombstone))
+
+    return [
+        _make_vector("ok: the tombstone of a deletion", "ok", encode(Tombstone("deletion", 1))),
+        _make_vector("ok: the tombstone of ShredKey", "ok", encode(Tombstone("request"))),
+        _make_vector("a deletion without its date", "refused", encode(Tombstone("deletion"))),
+        _make_vector("a deletion date for another cause", "refused", encode(Tombstone("rule", 1))),
+        _make_vector("a tombstone of a live key", "refused", encode(Tombstone("deletion", 1), shredded=0)),
+        _make_vector("format 7 without a tombstone", "refused", encode(None)),
     ]
 
 

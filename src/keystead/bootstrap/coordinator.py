@@ -66,6 +66,7 @@ from keystead.services.coordinator.monitoring import (
     describe_unreadable_keys,
     read_backup_metrics,
 )
+from keystead.services.coordinator.undeletion import KeyUndeleter
 from keystead.transport import unix
 from keystead.transport.modules import connected_modules, module_client
 from keystead.transport.modules.frame_client import ModuleBatchClient
@@ -259,6 +260,7 @@ async def _run_as_leader(  # noqa: PLR0913, PLR0917 - it connects the components
         monitored.coordinator = coordinator
         listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(leader.handler))
         leader.sweeper.check_key = rollbacks.check_key
+        leader.undeleter.check_key = rollbacks.check_key
         leader.start(config)
         await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
         await listener.close()
@@ -326,7 +328,10 @@ class _LeaderComponents:
         self._levels = format_levels.DataFormatUpgrader(
             schema.SqlDataFormatLevelRepository(database), clients, coordinator.ledger, warn
         )
-        self.handler = server.RequestHandler(coordinator, self._installers, rotation.handler, discarder, self._levels)
+        self.undeleter = KeyUndeleter(coordinator.ledger, reader, writer, clients, clock)
+        self.handler = server.RequestHandler(
+            coordinator, self._installers, rotation.handler, discarder, self._levels, self.undeleter
+        )
         self.monitoring = DomainMonitor(
             create_webhooks(configuration.notify, randomness, log.warning),
             configuration.notify_after * 1000,

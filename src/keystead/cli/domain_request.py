@@ -342,6 +342,18 @@ def discard_damaged_key_data(
     _request_change(context, lambda _, peers: build_change_to_discard_damaged_data(peers, keys))
 
 
+@app.command("undelete-keys")
+def undelete_keys(
+    context: typer.Context,
+    keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the deleted customer keys.")],
+) -> None:
+    """Bring back customer keys, disabled, up to 30 days after their deletion date. Shredded keys never come back."""
+    from keystead.admin.domain.undeletion import request_undeletion
+
+    source, request_options = context.obj
+    raise typer.Exit(request_undeletion(source, keys, request_options))
+
+
 @app.command("recover")
 def recover(
     context: typer.Context,

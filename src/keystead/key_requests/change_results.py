@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from keystead import errors
-from keystead.core.audit.unstored_changes import MAYBE_STORED_PREFIX, NOT_STORED_PREFIX
+from keystead.core.audit.unstored_changes import NOT_STORED_PREFIX, choose_correction_code
 from keystead.core.protocols.module_session.work import WorkItemResult
 from keystead.key_requests.ports import SecurityModules
 
@@ -30,21 +30,10 @@ class ChangeResultReporter:
         try:
             yield
         except errors.KeysteadError as error:
-            await self._report(outcome, _choose_code(error))
+            await self._report(outcome, choose_correction_code(error))
             raise
 
     async def _report(self, outcome: WorkItemResult, code: str) -> None:
         # The message of a successful outcome is its ticket. Modules issue none for a use, or below format level 5.
         if outcome.message:
             await self._modules.report_change_result(outcome.message, code)
-
-
-def _choose_code(error: errors.KeysteadError) -> str:
-    if isinstance(error, errors.ServiceError):
-        return NOT_STORED_PREFIX + error.code
-    if isinstance(error, errors.DuplicateError):
-        return f"{NOT_STORED_PREFIX}AlreadyExistsException"
-    if isinstance(error, errors.ChangesStopped | errors.KeyRolledBack):
-        return NOT_STORED_PREFIX + type(error).__name__
-    # The connection may have failed after the commit.
-    return MAYBE_STORED_PREFIX + type(error).__name__

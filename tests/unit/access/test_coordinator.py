@@ -8,10 +8,13 @@ import pytest
 
 from keystead.core.domain import change_request as changes
 from keystead.core.domain.domain_token import hash_token
+from keystead.core.keys.next_state import build_next_state
+from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols import coordination
 from keystead.core.protocols.coordination import RotationAction
 from keystead.identifiers import key_arn
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
+from keystead.services.coordinator.undeletion import KeyUndeleter
 from tests.simulators.coordination import run_coordination_scenario
 from tests.simulators.modules import ACCOUNT, REGION
 from tests.unit.access.channel import RecordingChannel
@@ -39,6 +42,16 @@ SIGNED_REQUESTS = [
 ]
 
 
+async def store_overdue_key(site):
+    created = site.front.submit_one("CreateKey", b"{}").change
+    vault = site.world.hosts[0].module.vault
+    key = vault.open_record(site.front.records[created.keys[0].key_id])
+    date = site.world.domain.clock.now()
+    await site.world.keys.apply(created)
+    await site.world.keys.apply(KeyTransaction((build_next_state(vault, key, state="PendingDeletion", deletion=date),)))
+    return changes.UndeleteKeys((changes.DeletedKey(key.metadata.arn, date),))
+
+
 async def prepare_requests(kind, site):
     """Return a valid request, and variants of it with their errors."""
     domain = site.world.domain
@@ -52,6 +65,8 @@ async def prepare_requests(kind, site):
         case coordination.DiscardDamagedKeysRequest:
             arn = key_arn(REGION, ACCOUNT, await site.store_damaged_key(head=True))
             return vary_approval(domain, changes.DiscardDamagedKeys((changes.DamagedKey(arn, ()),)), kind)
+        case coordination.UndeleteKeysRequest:
+            return vary_approval(domain, await store_overdue_key(site), kind)
         case RotationAction():
             if kind is not RotationAction.BEGIN:
                 await site.rotation.send_command(RotationAction.BEGIN)
@@ -66,8 +81,11 @@ def test_a_request_needs_the_signature_of_a_permitted_operator(kind):
         rotation = await start_rotation_scenario(world)
         await rotation.install(changes.AddDomainKey())
         site = BlockedRotation(world, rotation)
+        undeleter = KeyUndeleter(world.coordinator.ledger, world.keys, world.keys, site.modules, world.domain.clock)
         channel = RecordingChannel(
-            OperatorConnection(RequestHandler(world.coordinator, [], rotation.handler, site.discarding))
+            OperatorConnection(
+                RequestHandler(world.coordinator, [], rotation.handler, site.discarding, undeleter=undeleter)
+            )
         )
 
         async def send(request):

@@ -15,6 +15,7 @@ from keystead.identifiers import key_arn
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.services.security_module import server
+from tests.simulators.deleted_keys import make_overdue_key
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
 from tests.simulators.regions import FAR, NEAR, Regions
 from tests.simulators.shredded_key import ShreddedKey
@@ -33,6 +34,7 @@ NEED_NO_SIGNATURE = {
     messages.AttestDue,
     messages.FindDamage,
     messages.FindPendingReplication,
+    messages.InspectDeletion,
     messages.ReportBoundKeys,
     messages.RotateDue,
     messages.WriteReplication,
@@ -76,6 +78,11 @@ def prepare_discarding(domain):
     record = replace(front_end.records[key], tokens={1: b"damaged"})
     change = changes.DiscardDamagedKeys((changes.DamagedKey(arn, (1,)),))
     return domain.hosts[0], *vary_approval(domain, change, lambda signed: messages.DiscardDamage(signed, arn, record))
+
+
+def prepare_undeletion(domain):
+    change, record = make_overdue_key(domain)
+    return domain.hosts[0], *vary_approval(domain, change, lambda signed: messages.UndeleteKey(signed, record))
 
 
 def prepare_promise(domain):
@@ -191,6 +198,7 @@ CASES = {
     messages.ReleaseSuccessor: prepare_abandonment,
     messages.SignGenesis: lambda _: prepare_genesis(messages.SignGenesis),
     messages.SignReceipt: prepare_receipt,
+    messages.UndeleteKey: prepare_undeletion,
 }
 """Each function returns a module, a valid request, and variants of that request with their errors."""
 

@@ -129,6 +129,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "domain request abandon": ((), ExitStatus.NOT_FOUND),
     "domain request set-attributes": (("module-1", "place=frankfurt"), ExitStatus.NOT_FOUND),
     "domain request demand-attributes": (("modules", "place=frankfurt"), ExitStatus.NOT_FOUND),
+    "domain request undelete-keys": (("11111111-1111-8111-8111-111111111111",), ExitStatus.NOT_FOUND),
     "domain request discard-damaged": (("11111111-1111-8111-8111-111111111111",), ExitStatus.NOT_FOUND),
     "domain request recover": (("module-1",), ExitStatus.NOT_FOUND),
     "operator show": (("none.request", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

@@ -60,6 +60,10 @@ def install_approved_request(
             report = {"discarded": [damaged.key for damaged in change.keys]}
             command = format_command("rotation", "status")
             line = f"the damaged parts are discarded; {command} shows how the rotation continues"
+        elif isinstance(change, change_request.UndeleteKeys):
+            asyncio.run(coordinator_client.undelete_keys(network, coordinator, encoded))
+            report = {"undeleted": [deleted.key for deleted in change.keys]}
+            line = "the keys are undeleted; their owners must enable them, and create their aliases and grants again"
         elif isinstance(change, change_request.AbandonPendingDomainToken):
             version = asyncio.run(coordinator_client.abandon_pending_domain_token(network, coordinator, encoded))
             report = {"given_up": version}
@@ -72,6 +76,11 @@ def install_approved_request(
             report = {"installed": version}
             line = f"version {version} is installed at every member"
     except (PeerUnavailable, Refusal) as error:
+        if isinstance(change, change_request.UndeleteKeys):
+            raise terminal.choose_error_type(error)(
+                f"not every key was undeleted: {error}",
+                "request the undeletion again, which shows the keys that remain",
+            ) from None
         raise terminal.choose_error_type(error)(
             f"the change was not installed: {error}",
             f"{format_command('domain', 'status')} shows which members are missing",

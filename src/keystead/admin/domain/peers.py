@@ -1,6 +1,7 @@
 """Client through which commands query the modules and the coordinator of a data directory."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -11,7 +12,16 @@ from keystead.admin.key_names import resolve_key_id
 from keystead.core.domain import change_request, offer, state
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
-from keystead.errors import FormatError, NoDomain, NotAMember, NotFoundError, PeerUnavailable, RepositoryError
+from keystead.errors import (
+    DeviceUnavailable,
+    FormatError,
+    NoDomain,
+    NotAMember,
+    NotFoundError,
+    NotReady,
+    PeerUnavailable,
+    RepositoryError,
+)
 from keystead.host.advice import format_command
 from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
@@ -91,20 +101,26 @@ class LocalServicesClient:
         Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
         PeerUnavailable if no module responds.
         """
+        arn, record = self.read_key_record(key, _suggest_listing_damaged_keys())
+        result = self.call_any_module(messages.FindDamage(record), messages.DamagedKeyPartsResponse)
+        if result.key is not None and not result.versions:
+            raise NotFoundError(
+                f"{result.key} is not damaged, so there is nothing to discard", _suggest_listing_damaged_keys()
+            )
+        return change_request.DamagedKey(result.key or arn, result.versions)
+
+    def read_key_record(self, key: str, advice: str) -> tuple[str, KeyRecord]:
+        """Return the ARN and record of a key by name, ID or ARN; raises NotFoundError with ``advice``."""
         key_id = resolve_key_id(self._data, key)
-        arn, record = asyncio.run(_read_key_record(locate_repository(self._data), key_id))
-        for name in read_module_list(self._data):
-            try:
-                result = self._call(
-                    format_socket_address(name), messages.FindDamage(record), messages.DamagedKeyPartsResponse
-                )
-            except (NoDomain, NotAMember, PeerUnavailable):
-                continue
-            if result.key is not None and not result.versions:
-                raise NotFoundError(
-                    f"{result.key} is not damaged, so there is nothing to discard", _suggest_listing_damaged_keys()
-                )
-            return change_request.DamagedKey(result.key or arn, result.versions)
+        return asyncio.run(_read_key_record(locate_repository(self._data), key_id, advice))
+
+    def call_any_module(self, request: messages.Request, kind: type[T]) -> T:
+        """Return the response of the first module that is in service; raises its Refusal, or PeerUnavailable."""
+        for address in self.list_module_addresses():
+            # A call would wait several seconds for the socket of a stopped module to appear.
+            if Path(self._resolve_address(address).removeprefix("unix:")).exists():
+                with suppress(NoDomain, NotAMember, NotReady, DeviceUnavailable, PeerUnavailable):
+                    return self._call(address, request, kind)
         raise PeerUnavailable("none of this host's security modules responded")
 
     def fetch_pending_token_hash(self) -> bytes:
@@ -145,7 +161,7 @@ class LocalServicesClient:
         return f"{kind}:{self._data / path}" if kind == "unix" and not Path(path).is_absolute() else address
 
 
-async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyRecord]:
+async def _read_key_record(repository: str, key_id: KeyId, advice: str) -> tuple[str, KeyRecord]:
     """Return the ARN and the stored record of a key, without the key's policy, grants and tags."""
     try:
         async with open_database_context(repository) as database:
@@ -154,7 +170,7 @@ async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyReco
     except RepositoryError as error:
         raise PeerUnavailable(f"cannot read the key repository: {error}") from None
     if not owners or record is None:
-        raise NotFoundError(f"there is no key {key_id}", _suggest_listing_damaged_keys())
+        raise NotFoundError(f"there is no key {key_id}", advice)
     region, account = owners[0]
     return key_arn(region, account, key_id), replace(record, attachments={})
 

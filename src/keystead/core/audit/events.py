@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
+from keystead.core.audit.blocks import QUORUM_PRINCIPAL
 from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, IDENTITY_STORE_RESOURCE, OS_USER_NAME_PREFIX
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
@@ -140,7 +141,7 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
     service, _, name = claims.action.rpartition(":")
     if service not in _EVENT_SOURCES:  # callers can name any action, and rejected requests are recorded too
         service, name = "", claims.action
-    operation = OPERATIONS.get(claims.action)
+    is_service_event = service == CLI_ACTION_PREFIX or claims.principal == QUORUM_PRINCIPAL
     resources = tuple([_build_resource(arn) for arn in entry.keys if arn != IDENTITY_STORE_RESOURCE])
     identities = dict(zip(entry.keys, use.contexts, strict=False)) if service else UNSET
     return AuditEvent(
@@ -164,11 +165,19 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
         ),
         request_id=format_request_id(use.id).decode(),
         event_id=derive_event_id(use.id),
-        read_only=UNSET if operation is None else not operation.mutates,
+        read_only=is_read_only(claims),
         resources=resources or UNSET,
-        event_type="AwsServiceEvent" if service == CLI_ACTION_PREFIX else "AwsApiCall",
+        event_type="AwsServiceEvent" if is_service_event else "AwsApiCall",
         recipient_account_id=resources[0].account_id if resources else claims.account,
     )
+
+
+def is_read_only(claims: CallerClaims) -> bool | UnsetType:
+    """Whether a recorded operation leaves keys unchanged; UNSET if it is no operation on keys."""
+    if claims.principal == QUORUM_PRINCIPAL:
+        return False
+    operation = OPERATIONS.get(claims.action)
+    return UNSET if operation is None else not operation.mutates
 
 
 def _build_resource(arn: str) -> Resource:
@@ -195,6 +204,8 @@ def _build_user_identity(claims: CallerClaims) -> UserIdentity:
     arn, account, attached = claims.principal, claims.account, claims.attached
     if not arn:
         return UserIdentity("AWSAccount", claims.context.get(PRINCIPAL_ID_CONDITION_KEY, ""), account_id=account)
+    if arn == QUORUM_PRINCIPAL:
+        return UserIdentity("Unknown", arn, account_id=account, user_name=arn)
     if not arn.startswith("arn:"):
         # The caller is an operating system user, or is identified by a web identity token's issuer and subject.
         is_host = arn.startswith(OS_USER_NAME_PREFIX)

@@ -4,9 +4,8 @@ from collections.abc import Iterator
 
 from keystead.core.audit.accounts import list_key_arns_visible_to_caller, select_records
 from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, AuditRecordsForAccount, HashChainHead
-from keystead.core.audit.events import KEY_RESOURCE_TYPE, KMS_EVENT_SOURCE
+from keystead.core.audit.events import KEY_RESOURCE_TYPE, KMS_EVENT_SOURCE, is_read_only
 from keystead.core.audit.reading import AuditEntry, iter_entries
-from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.event_lookup import HAS_ERROR_ATTRIBUTE, EventQuery
 from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
@@ -23,7 +22,7 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
     A session is found both by its own name and by the name of its role.
     """
     claims = entry.standing
-    operation = OPERATIONS.get(claims.action)
+    read_only = is_read_only(claims)
     found = {
         ("EventId", derive_event_id(entry.use.id)),
         ("EventName", claims.action),
@@ -32,8 +31,8 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
     }
     if entry.use.code:
         found.add((HAS_ERROR_ATTRIBUTE, "true"))
-    if operation is not None:
-        found.add(("ReadOnly", "false" if operation.mutates else "true"))
+    if isinstance(read_only, bool):
+        found.add(("ReadOnly", "true" if read_only else "false"))
     if claims.attached is not None and claims.attached.role:
         found.add(("Username", parse_user_name(claims.attached.role)))
     for arn in list_key_arns_visible_to_caller(entry.use, entry.keys, claims.account):

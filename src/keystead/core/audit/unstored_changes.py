@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from keystead import errors
+
 if TYPE_CHECKING:
     from keystead.core.audit.reading import AuditEntry
 
@@ -24,6 +26,18 @@ CORRECTION_WINDOW_MS: Final = 60_000
 """How long after a change readers wait for a correction."""
 UNCONFIRMED_CODE: Final = f"{MAYBE_STORED_PREFIX}Unconfirmed"
 """The code of a change whose result nobody reported, for example because the front end crashed."""
+
+
+def choose_correction_code(error: errors.KeysteadError) -> str:
+    """Return the code with which to report an error that occurred while a change was being stored."""
+    if isinstance(error, errors.ServiceError):
+        return NOT_STORED_PREFIX + error.code
+    if isinstance(error, errors.DuplicateError):
+        return f"{NOT_STORED_PREFIX}AlreadyExistsException"
+    if isinstance(error, errors.ChangesStopped | errors.KeyRolledBack | errors.ConflictError | errors.FencedError):
+        return NOT_STORED_PREFIX + type(error).__name__
+    # The connection may have failed after the commit.
+    return MAYBE_STORED_PREFIX + type(error).__name__
 
 
 def is_correction(code: str) -> bool:

@@ -4,6 +4,7 @@ The description is derived from the bytes that they sign, so the request's autho
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
+from datetime import UTC, datetime
 from typing import Any, Final
 
 import msgspec
@@ -70,6 +71,7 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.DiscardDamagedKeys: (
         "cannot be undone: check first whether a backup has intact records, and restore it instead"
     ),
+    change_request.UndeleteKeys: "this overrides a deletion: sign only if the owners of these keys have asked for it",
 }
 
 
@@ -315,7 +317,14 @@ SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[D
     change_request.DiscardDamagedKeys: lambda _, change: (
         f"discard the damaged parts of these keys: {', '.join(entry.key for entry in change.keys)}"
     ),
+    change_request.UndeleteKeys: lambda _, change: (
+        f"undelete these keys: {', '.join(map(_describe_deleted_key, change.keys))}"
+    ),
 }
+
+
+def _describe_deleted_key(deleted: change_request.DeletedKey) -> str:
+    return f"{deleted.key} (deleted {datetime.fromtimestamp(deleted.date // 1000, UTC):%Y-%m-%d %H:%M} UTC)"
 
 
 def _list_added_operators(change: change_request.DomainChange) -> tuple[Operator, ...]:
@@ -393,6 +402,7 @@ def _warn_of_dropped_key(before: DomainState, change: change_request.DropDomainK
     offline = ", ".join(member.name for member in before.members if member.role is MemberRole.RECOVERY)
     if offline:
         yield f"no shredding is complete until these recovery members renew their sealing keys: {offline}"
+    yield "customer keys that were deleted before the rotation can no longer be undeleted"
     yield "the modules' root secrets are replaced: take a new backup afterwards, and renew any separate copy of them"
 
 

@@ -14,7 +14,7 @@ from keystead.core.domain.placement import DomainAttributes
 from keystead.core.domain.quorum import QuorumRules, RequestKind
 from keystead.core.domain.state import DomainSettings, Member, Operator, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.identifiers import KeyId, OperatorId, key_id_from_arn
+from keystead.identifiers import AccountId, KeyId, OperatorId, Region, key_id_from_arn
 from keystead.primitives.openssh import OperatorKey, uses_ssh_keygen_defaults
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
@@ -23,6 +23,9 @@ MAX_OPERATORS_PER_HOST: Final = 8
 """Maximum number of operators in a request that adds a host. Below format level 4, the same maximum applies to a
 request that removes hosts, however many it removes.
 """
+MAX_KEYS_PER_UNDELETION: Final = 256
+_YEAR_10000_MS: Final = 253_402_300_800_000
+"""Later dates could not be shown to the operators who sign."""
 
 
 class AddDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ADD_DOMAIN_KEY)):
@@ -159,6 +162,44 @@ class DiscardDamagedKeys(msgspec.Struct, frozen=True, array_like=True, tag=int(R
             raise ValueError("damaged keys must be sorted by ARN, without duplicates")
 
 
+class DeletedKey(msgspec.Struct, frozen=True, array_like=True):
+    """One deletion of a customer's key."""
+
+    key: str
+    """The key's ARN."""
+    date: Annotated[int, Meta(ge=1, lt=_YEAR_10000_MS)]
+    """The deletion date in milliseconds since the epoch, which tells this deletion from any later one."""
+
+    def __post_init__(self) -> None:
+        """Reject a string that is not a key ARN."""
+        if key_id_from_arn(self.key) is None:
+            raise ValueError("each deleted key must have a valid key ARN")
+
+    @property
+    def key_id(self) -> KeyId:
+        """The key's id."""
+        return KeyId(self.key.rpartition("/")[2])
+
+    @property
+    def owner(self) -> tuple[AccountId, Region]:
+        """The key's account and region."""
+        *_, region, account, _ = self.key.split(":")
+        return AccountId(account), Region(region)
+
+
+class UndeleteKeys(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.UNDELETE_KEYS)):
+    """Bring back customers' keys whose scheduled deletion has taken effect. Produces no token."""
+
+    keys: Annotated[tuple[DeletedKey, ...], Meta(min_length=1, max_length=MAX_KEYS_PER_UNDELETION)]
+    """Sorted by ARN."""
+
+    def __post_init__(self) -> None:
+        """Reject keys that are unsorted or duplicated."""
+        named = [deleted.key for deleted in self.keys]
+        if named != sorted(set(named)):
+            raise ValueError("deleted keys must be sorted by ARN, without duplicates")
+
+
 class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ADD_HOST)):
     """Add a host: its security modules, and the operators of its services, with one approval."""
 
@@ -242,8 +283,9 @@ DomainChange: TypeAlias = (
     | AddHost
     | ReplaceDomainAttributes
     | RemoveHost
+    | UndeleteKeys
 )
-CHANGES_WITHOUT_NEW_DOMAIN_TOKEN: Final = (AbandonPendingDomainToken, DiscardDamagedKeys)
+CHANGES_WITHOUT_NEW_DOMAIN_TOKEN: Final = (AbandonPendingDomainToken, DiscardDamagedKeys, UndeleteKeys)
 """Changes that leave the domain's state unchanged."""
 
 
@@ -283,6 +325,7 @@ REQUEST_KINDS: Final = {
     AddHost: RequestKind.ADD_HOST,
     ReplaceDomainAttributes: RequestKind.CHANGE_PLACEMENT,
     RemoveHost: RequestKind.REMOVE_HOST,
+    UndeleteKeys: RequestKind.UNDELETE_KEYS,
 }
 
 

@@ -44,6 +44,7 @@ class RequestKind(IntEnum):
     ADD_HOST = 16
     CHANGE_PLACEMENT = 17
     REMOVE_HOST = 18
+    UNDELETE_KEYS = 19
 
 
 KEY_ROTATION_REQUEST_KINDS: Final = frozenset(

@@ -28,7 +28,9 @@ from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import verify_sshsig
 from keystead.primitives.signatures import verify
 
-C = TypeVar("C", change_request.AbandonPendingDomainToken, change_request.DiscardDamagedKeys)
+C = TypeVar(
+    "C", change_request.AbandonPendingDomainToken, change_request.DiscardDamagedKeys, change_request.UndeleteKeys
+)
 
 
 class VerifiedDomainToken(msgspec.Struct, frozen=True, kw_only=True):

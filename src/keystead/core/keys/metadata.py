@@ -27,16 +27,21 @@ METADATA_FORMAT_V5: Final = 5
 """Adds the fields of a KMIP object."""
 METADATA_FORMAT_V6: Final = 6
 """Adds a KMIP object's imported ID, and who has scheduled its deletion."""
+METADATA_FORMAT_V7: Final = 7
+"""Adds why the key was marked for shredding (``tombstone``)."""
 _FIELD_COUNT_ADDED_SINCE_FORMAT: Final = {
-    METADATA_FORMAT_V1: 7,
-    METADATA_FORMAT_V2: 6,
-    METADATA_FORMAT_V3: 4,
-    METADATA_FORMAT_V4: 3,
-    METADATA_FORMAT_V5: 2,
+    METADATA_FORMAT_V1: 8,
+    METADATA_FORMAT_V2: 7,
+    METADATA_FORMAT_V3: 5,
+    METADATA_FORMAT_V4: 4,
+    METADATA_FORMAT_V5: 3,
+    METADATA_FORMAT_V6: 1,
 }
-"""How many trailing fields each format omits, of those from ``left_under`` to ``kmip_deleted_by``."""
+"""How many trailing fields each format omits, of those from ``left_under`` to ``tombstone``."""
 KMIP_HISTORY_FORMAT_LEVEL: Final = 5
 """The format level that metadata of format 6 needs."""
+TOMBSTONE_FORMAT_LEVEL: Final = 6
+"""The format level that metadata of format 7 needs."""
 MAX_SIGNERS_PER_KEY: Final = 2
 EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
@@ -147,6 +152,17 @@ class ShreddingRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True, 
     """
 
 
+class Tombstone(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Why a key was marked for shredding and, for a deletion, what is needed to undo it (``spec/undeletion.md``)."""
+
+    cause: Literal["deletion", "rule", "request"]
+    """ScheduleKeyDeletion, a shredding rule, or ShredKey."""
+    due: TimestampMs = 0
+    """The deletion date."""
+    rule: ShreddingRule | None = None
+    """The rule that the deleted key had."""
+
+
 class BackingKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """The key in a custom key store that backs a KMS key, and is needed for every use of it."""
 
@@ -219,7 +235,7 @@ class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=T
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4, 5, 6] = METADATA_FORMAT_V1
+    format: Literal[1, 2, 3, 4, 5, 6, 7] = METADATA_FORMAT_V1
     account: AccountId
     region: Region
     key_id: KeyId
@@ -289,6 +305,8 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """The Unique Identifier that the KMIP object had on another server, and keeps here. It never changes."""
     kmip_deleted_by: Literal["client", "administrator"] | None = None
     """Who has scheduled the deletion of the KMIP object; None if nobody has, or if the format level was too low."""
+    tombstone: Tombstone | None = None
+    """Why ``shredded`` was set; None if it was not, or if the format level was too low or unknown."""
 
     @property
     def arn(self) -> str:
@@ -370,6 +388,8 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
     )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_material_handed_to_owner
     is_new = is_handed_over or metadata.is_in_built_in_key_store or metadata.format != METADATA_FORMAT_V1
+    if metadata.format == METADATA_FORMAT_V7:
+        return TOMBSTONE_FORMAT_LEVEL
     if metadata.format == METADATA_FORMAT_V6:
         return KMIP_HISTORY_FORMAT_LEVEL
     if metadata.kmip is not None:
@@ -386,6 +406,8 @@ def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
 
 
 def _get_minimum_metadata_format(metadata: KeyMetadata) -> int:
+    if metadata.tombstone is not None:
+        return METADATA_FORMAT_V7
     if metadata.kmip_imported_id is not None or metadata.kmip_deleted_by is not None:
         return METADATA_FORMAT_V6
     if metadata.kmip is not None:
@@ -459,13 +481,23 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
         and rule_ok
         and store_ok
         and _has_valid_kmip_fields(metadata)
+        and _has_valid_tombstone(metadata)
         and is_key_id(metadata.key_id)
     )
 
 
+def _has_valid_tombstone(metadata: KeyMetadata) -> bool:
+    tombstone = metadata.tombstone
+    if tombstone is None:
+        return True
+    if tombstone.cause == "deletion":
+        return metadata.shredded > 0 and tombstone.due > 0
+    return metadata.shredded > 0 and tombstone == Tombstone(tombstone.cause)
+
+
 def _has_valid_kmip_fields(metadata: KeyMetadata) -> bool:
     if metadata.kmip is None:
-        return metadata.format != METADATA_FORMAT_V6
+        return metadata.kmip_imported_id is None and metadata.kmip_deleted_by is None
     return _are_sorted_and_unique(metadata.kmip.names)
 
 

@@ -9,13 +9,14 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainState
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.attachments import decode_aliases
 from keystead.core.keys.imported import find_expired_versions, remove_material
 from keystead.core.keys.kmip import list_name_and_owner_index_entries
-from keystead.core.keys.metadata import KeyMetadata, get_destruction_date
+from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL, KeyMetadata, Tombstone, get_destruction_date
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -26,7 +27,7 @@ from keystead.core.keys.record import (
 )
 from keystead.core.keys.vault import Vault
 from keystead.core.tokens.envelope import join_length_prefixed
-from keystead.errors import EndNotDue, NotAgreed
+from keystead.errors import EndNotDue, NeedsHigherLevel, NotAgreed, NotReady
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
@@ -141,14 +142,44 @@ def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
         vault,
         key,
         attachments=build_removal_of_aliases_and_grants(key.metadata),
-        **build_metadata_update_for_shredding(now),
+        **build_metadata_update_for_shredding(vault, build_tombstone(key.metadata), now),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
 
-def build_metadata_update_for_shredding(marked_at: int) -> dict[str, Any]:
-    """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp."""
-    return {"shredded": marked_at, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
+def build_tombstone(metadata: KeyMetadata) -> Tombstone:
+    """Return the tombstone for a key that has reached its end date. The earlier of rule and deletion is the cause."""
+    if get_destruction_date(replace(metadata, deletion=0)) == get_destruction_date(metadata):
+        return Tombstone("rule")
+    return Tombstone("deletion", metadata.deletion, metadata.rule)
+
+
+def build_metadata_update_for_shredding(vault: Vault, tombstone: Tombstone, marked_at: int) -> dict[str, Any]:
+    """Return the metadata changes that mark a key for shredding, with ``marked_at`` as the timestamp.
+
+    Raises NotReady for a deletion while the module does not know whether it may record the cause.
+    """
+    return {
+        "shredded": marked_at,
+        "tombstone": tombstone if _can_record_cause(vault, tombstone) else None,
+        "state": "Disabled",
+        "deletion": 0,
+        "deletion_window": 0,
+        "rule": None,
+    }
+
+
+def _can_record_cause(vault: Vault, tombstone: Tombstone) -> bool:
+    try:
+        vault.require_format_level(TOMBSTONE_FORMAT_LEVEL)
+    except NeedsHigherLevel:
+        return False
+    except NotReady:
+        # A tombstone without a cause is final. That suits shredding, which need not wait for a coordinator.
+        if tombstone.cause == "deletion":
+            raise
+        return False
+    return True
 
 
 def build_removal_of_aliases_and_grants(metadata: KeyMetadata) -> dict[str, bytes]:

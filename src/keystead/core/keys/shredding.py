@@ -1,8 +1,8 @@
 """Computes the progress of shredding (permanently destroying) a key, and of suspending one.
 
 Shredding: once a key is marked for shredding, its material is no longer re-encrypted when the domain keys rotate. It
-stays under the old domain keys, and becomes unreadable when they are dropped (``spec/shredding.md``). Marking cannot be
-undone.
+stays under the old domain keys, and becomes unreadable when they are dropped (``spec/shredding.md``). Only the marking
+of a scheduled deletion can be undone (``core.keys.undeletion``).
 
 Suspension: only the owner's private key can reinstate a suspended key (``spec/suspension.md``). Its material is
 encrypted with a fresh key, which is stored encrypted to the owner's public key. Older copies of the key tokens stay

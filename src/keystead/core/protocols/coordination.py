@@ -169,6 +169,13 @@ class DiscardDamagedKeysRequest(msgspec.Struct, frozen=True, array_like=True, ta
     """The approved change request that names the keys."""
 
 
+class UndeleteKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Request to bring back deleted keys. AcceptedResponse, with the current version, confirms completion."""
+
+    approved: bytes
+    """The approved change request that names the keys."""
+
+
 class GetFormatLevelRequest(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Request for the current format level and the levels that modules can read. The response is FormatLevelStatus."""
 
@@ -278,6 +285,7 @@ Request: TypeAlias = (
     | RotationStatusRequest
     | AbandonDomainTokenRequest
     | DiscardDamagedKeysRequest
+    | UndeleteKeysRequest
     | GetFormatLevelRequest
     | RaiseFormatLevelRequest
 )

@@ -16,7 +16,15 @@ from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, Key
 from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
-from keystead.errors import FormatError, KeyRolledBack, KeysteadError, PeerUnavailable, Refusal, RepositoryError
+from keystead.errors import (
+    FormatError,
+    KeyRolledBack,
+    KeysteadError,
+    NotReady,
+    PeerUnavailable,
+    Refusal,
+    RepositoryError,
+)
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -27,6 +35,8 @@ SWEEP_INTERVAL_SECONDS: Final = 3600.0
 KEYS_PER_PAGE: Final = 64
 PAUSE_AS_MULTIPLE_OF_WORK_TIME: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
+_NOT_READY_RETRY_SECONDS: Final = 2.0
+"""Long enough for a module that has just started to learn the format level, which is sent every second."""
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
 
@@ -52,6 +62,14 @@ async def call_first_available_module(
         except (PeerUnavailable, Refusal) as error:
             failure = error
     raise failure
+
+
+async def _call_when_ready(module: ModuleControlConnection, request: messages.Request) -> messages.Response:
+    try:
+        return await module.send_admin_request(request)
+    except NotReady:
+        await asyncio.sleep(_NOT_READY_RETRY_SECONDS)
+        return await module.send_admin_request(request)
 
 
 class KeySweeper:
@@ -157,7 +175,7 @@ class KeySweeper:
         }
         for module in [module for module in self._modules if module is not witness] or [witness]:
             try:
-                response = await module.send_admin_request(messages.EndDue(head, attachments, statement))
+                response = await _call_when_ready(module, messages.EndDue(head, attachments, statement))
                 if isinstance(response, messages.ScheduledDeletionResponse):
                     await self._writer.apply(response.change)
                     return True

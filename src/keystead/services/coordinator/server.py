@@ -9,13 +9,14 @@ import msgspec
 from keystead.core.domain.state import MemberRole
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import coordination
-from keystead.errors import FormatLevelError, Refusal, RepositoryError, RotationDenied
+from keystead.errors import FormatLevelError, PeerUnavailable, Refusal, RepositoryError, RotationDenied
 from keystead.identifiers import ModuleId
 from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.key_maintenance import DamagedKeyRemover
+from keystead.services.coordinator.undeletion import KeyUndeleter
 
 MAX_QUEUED_REQUESTS: Final = 16
 """Maximum number of queued requests per connection. A connection that exceeds it is closed."""
@@ -31,8 +32,10 @@ class RequestHandler:
         rotations: RotationCommandHandler | None = None,
         discarding: DamagedKeyRemover | None = None,
         levels: DataFormatUpgrader | None = None,
+        undeleter: KeyUndeleter | None = None,
     ) -> None:
-        """If ``rotations``, ``discarding`` or ``levels`` is None, the corresponding requests are not supported."""
+        """If an optional argument is None, the corresponding requests are not supported."""
+        self._undeleter = undeleter
         self._levels = levels
         self._discarder = discarding
         self._rotations = rotations
@@ -40,9 +43,11 @@ class RequestHandler:
         self._installers = installers
 
     async def handle(self, request: coordination.Request) -> coordination.Response:
-        """Return the response to a request. Raises Refusal if the request is rejected, or RepositoryError."""
+        """Return the response to a request. Raises Refusal, PeerUnavailable or RepositoryError."""
         if isinstance(request, coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest):
             return await self._get_or_increase_format_level(request)
+        if self._undeleter is not None and isinstance(request, coordination.UndeleteKeysRequest):
+            return coordination.AcceptedResponse(await self._undeleter.undelete_keys(request.approved))
         if self._levels is not None and isinstance(
             request, coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
         ):
@@ -185,6 +190,6 @@ class OperatorConnection(ChannelHandler):
                 response = await self._handler.handle(request)
             except Refusal as refusal:
                 response = coordination.ErrorResponse(refusal.number, str(refusal))
-            except RepositoryError as error:
+            except (RepositoryError, PeerUnavailable) as error:
                 response = coordination.ErrorResponse(Refusal.number, str(error))
             channel.send(coordination.RESPONSE_CODEC.encode(response))

@@ -16,7 +16,7 @@ from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import NotWrittenDown
 from keystead.identifiers import OperatorId
 from keystead.primitives.labels import DomainSeparationLabel
-from keystead.services.security_module import damaged_keys, key_maintenance
+from keystead.services.security_module import damaged_keys, key_maintenance, undeletion
 from keystead.services.security_module.module import SecurityModule
 
 _KEY_RECORD_MESSAGES: Final = (
@@ -30,6 +30,8 @@ _KEY_RECORD_MESSAGES: Final = (
     messages.ReportBoundKeys,
     messages.FindDamage,
     messages.DiscardDamage,
+    messages.InspectDeletion,
+    messages.UndeleteKey,
 )
 """Messages about key records. A module that is out of service cannot open records, and would report nothing as due."""
 
@@ -248,6 +250,8 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.ReportBoundKeys: _report_key_states_to_key_store,
     messages.FindDamage: _find_damaged_record_parts,
     messages.DiscardDamage: damaged_keys.discard_damage_in_key_record,
+    messages.InspectDeletion: undeletion.inspect_deletion,
+    messages.UndeleteKey: undeletion.undelete_key,
     messages.UseFormatLevel: _allow_newer_data_formats,
 }
 """Handlers of the messages that do not depend on the connection."""

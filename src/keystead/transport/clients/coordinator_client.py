@@ -59,6 +59,16 @@ async def remove_damaged_key_data(network: Network, address: str, approved: byte
         await connection.request(coordination.DiscardDamagedKeysRequest(approved), coordination.AcceptedResponse, None)
 
 
+async def undelete_keys(network: Network, address: str, approved: bytes) -> None:
+    """Have the coordinator bring back the keys that a quorum-approved request names.
+
+    Waits until that is done. Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
+    """
+    async with _Connection() as connection:
+        await connection.connect(network, address)
+        await connection.request(coordination.UndeleteKeysRequest(approved), coordination.AcceptedResponse, None)
+
+
 async def fetch_status(network: Network, address: str) -> coordination.DomainStatus:
     """Return the status of the domain; raises PeerUnavailable."""
     async with _Connection() as connection:

@@ -24,6 +24,7 @@ from keystead.core.domain.change_request import (
     ApprovedRequest,
     ChangeRequest,
     DamagedKey,
+    DeletedKey,
     DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
@@ -35,6 +36,7 @@ from keystead.core.domain.change_request import (
     ReplaceDomainSettings,
     ReplaceQuorumRules,
     RetireDomainKey,
+    UndeleteKeys,
 )
 from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import QuorumRules
@@ -175,6 +177,7 @@ PREVIEW_CASES = {
         [],
         ["cannot be undone", f"versions 1, 3 of {ARN}1", f"all of {ARN}2"],
     ),
+    "deleted keys": (lambda _: UndeleteKeys((DeletedKey(f"{ARN}1", 1),)), [], ["overrides a deletion"]),
     "an abandoned token": (lambda _: AbandonPendingDomainToken(bytes(32), ()), [], ["cannot be undone"]),
     "an abandoned token that a lost member may have": (
         lambda parties: AbandonPendingDomainToken(bytes(32), (get_first_member_id(parties),)),
@@ -223,6 +226,7 @@ def test_a_drop_warns_about_recovery_members(recovery: list[str]) -> None:
     _, *warnings, last = preview_change(domain.state, change_request.CODEC.decode(approved.request)).warnings
     assert "root secrets are replaced" in last
     told = "no shredding is complete until these recovery members renew their sealing keys: "
+    assert "can no longer be undeleted" in warnings.pop()
     assert warnings == [told + name for name in recovery]
 
 

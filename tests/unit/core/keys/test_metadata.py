@@ -67,7 +67,7 @@ CONTRADICTIONS = {
 }
 INVALID_FIELD_VALUES = {
     "generation zero": {"generation": 0},
-    "another format": {"format": 7},
+    "another format": {"format": 8},
     "an unknown state": {"state": "Asleep"},
     "an unknown spec": {"spec": "DES"},
     "a policy digest that is missing": {"policy": b""},

@@ -11,7 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddOperator, get_required_format_level
+from keystead.core.domain.change_request import (
+    APPROVED_REQUEST_CODEC,
+    AddOperator,
+    DeletedKey,
+    UndeleteKeys,
+    get_required_format_level,
+)
 from keystead.core.domain.state import Permission
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.kmip import (
@@ -35,7 +41,7 @@ from keystead.core.protocols.aws_json.kmip import KMIP_OPERATIONS, NewKmipObject
 from keystead.core.protocols.module_session.messages import EndDue, ScheduledDeletionResponse
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
 from keystead.core.protocols.proof import IdentityPolicyClaims
-from keystead.identifiers import KeyId
+from keystead.identifiers import KeyId, key_arn
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import KeyRecordLoader
@@ -47,6 +53,7 @@ from keystead.services.kmip.object_store import (
     KmipObjectStore,
 )
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
+from tests.simulators.deleted_keys import make_undeleter
 from tests.simulators.kmip_objects import make_unreachable_limit
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd, ModuleDomain
@@ -410,6 +417,39 @@ async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, endin
     assert isinstance(ended, ScheduledDeletionResponse)
     await site.repository.apply(ended.change)
     assert not site.repository.snapshot().aliases
+
+
+@run_in_event_loop
+async def test_an_undeleted_object_has_its_value_and_the_names_that_are_still_free(site: Installation) -> None:
+    key_id = await site.create(NAS, "free", "taken")
+    await site.store.destroy(NAS, key_id)
+    other = await site.create(NAS, "taken")
+    await make_undeleter(site.domain, site.repository).undelete_keys(await finish_deletion(site, key_id))
+    await site.call("EnableKey", KeyId=key_id)
+    assert bytes((await site.store.get(NAS, key_id)).value) == SECRET
+    assert [(await site.store.find(NAS, name)).key_id for name in ("free", "taken")] == [key_id, other]
+    assert {*await site.list_ids()} == {key_id, other}
+
+
+@run_in_event_loop
+async def test_an_object_is_not_undeleted_while_another_has_its_imported_id(site: Installation) -> None:
+    await site.store.create_imported(NAS, make_secret_object(), "17")
+    ((key_id, _),) = await site.repository.list_sealed_metadata(KeyId(""), 2)
+    await site.call("ScheduleKeyDeletion", KeyId=key_id)
+    approved = await finish_deletion(site, key_id)
+    await site.store.create_imported(NAS, make_secret_object(), "17")
+    with pytest.raises(errors.StateMismatch, match="has taken the ID"):
+        await make_undeleter(site.domain, site.repository).undelete_keys(approved)
+
+
+async def finish_deletion(site: Installation, key_id: KeyId) -> bytes:
+    """Let the waiting period pass, and return an approved request to undelete the key."""
+    site.domain.clock.time += 30 * DAY_MS
+    site.front_end = FrontEnd(site.domain)
+    ended = site.domain.hosts[0].call(EndDue((await site.read_record(key_id)).head, {}, b""))
+    await site.repository.apply(ended.change)
+    deleted = DeletedKey(key_arn(REGION, ACCOUNT, key_id), site.domain.clock.now())
+    return site.domain.make_approved_request(UndeleteKeys((deleted,)))
 
 
 @run_in_event_loop

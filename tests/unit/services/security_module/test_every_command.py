@@ -60,6 +60,7 @@ from keystead.errors import (
 )
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorKey
+from tests.simulators.deleted_keys import make_overdue_key
 from tests.simulators.modules import ModuleDomain, ModuleHost
 
 OFFICERS = ("officer", "ben", "cleo")
@@ -69,7 +70,10 @@ SUBSETS = [frozenset(one) for one in chain.from_iterable(combinations(SIGNERS, s
 REMOVED, STRANGER = "removed", "stranger"
 DAMAGED_KEY = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
 SUCCESS_RESPONSE_TYPES = (
-    messages.DomainTokenResponse | messages.ConsentToAbandonResponse | messages.RepairedKeyRecordResponse
+    messages.DomainTokenResponse
+    | messages.ConsentToAbandonResponse
+    | messages.RepairedKeyRecordResponse
+    | messages.UndeletedKeyResponse
 )
 
 
@@ -88,6 +92,7 @@ class GovernedDomain:
         self.left = domain.hosts[-1]
         domain.change(AddDomainKey())
         domain.change(AddDomainKey())
+        self.undeletion, self.deleted_record = make_overdue_key(domain)
         domain.change(RetireDomainKey(self.get_domain_key(0)))
         self._remove_member()
         self.newcomer = ModuleHost("newcomer", domain, 11).member
@@ -162,6 +167,8 @@ class GovernedDomain:
             ask = messages.ReleaseSuccessor(approved)
         elif isinstance(change, DiscardDamagedKeys):
             ask = messages.DiscardDamage(approved, DAMAGED_KEY.key, KeyRecord(b"", {}, {}))
+        elif isinstance(change, change_request.UndeleteKeys):
+            ask = messages.UndeleteKey(approved, self.deleted_record)
         return self.domain.hosts[0].call(ask)
 
 
@@ -190,6 +197,7 @@ COMMANDS: dict[RequestKind, Callable[[GovernedDomain], DomainChange]] = {
         (one.domain.hosts[1].module.identity.id,), (one.domain.operators["carrier"].id,)
     ),
     RequestKind.DISCARD_DAMAGED: lambda _: DiscardDamagedKeys((DAMAGED_KEY,)),
+    RequestKind.UNDELETE_KEYS: lambda one: one.undeletion,
 }
 SUFFICIENT_SIGNERS = ("officer", "ben", "dan")
 """Enough for every kind."""

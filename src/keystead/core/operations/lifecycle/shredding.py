@@ -12,6 +12,7 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
     ShreddingRule,
+    Tombstone,
     get_destruction_date,
 )
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
@@ -34,7 +35,7 @@ def shred_key(
 
     Shredding cannot be undone. It cannot complete until the domain keys that encrypted the key have been destroyed. A
     repeated request therefore leaves the record unchanged: rewriting it under the current domain key would add that key
-    to those that must be destroyed.
+    to those that must be destroyed. The record of a deleted key is rewritten once, so that no quorum can undelete it.
     """
     (key,) = keys
     _require_no_replicas(key.metadata)
@@ -42,7 +43,10 @@ def shred_key(
     response = extension.ShredKeyResponse(
         key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=to_api_timestamp(marked)
     )
-    return OperationResult(response, None if key.metadata.shredded else build_change_to_shred_key(context, key, marked))
+    tombstone = key.metadata.tombstone
+    if key.metadata.shredded and (tombstone is None or tombstone.cause != "deletion"):
+        return OperationResult(response)
+    return OperationResult(response, build_change_to_shred_key(context, key, marked))
 
 
 def build_change_to_shred_key(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
@@ -51,7 +55,7 @@ def build_change_to_shred_key(context: OperationContext, key: VerifiedKeyRecord,
         context,
         key,
         attachments=build_removal_of_aliases_and_grants(key.metadata),
-        **build_metadata_update_for_shredding(marked),
+        **build_metadata_update_for_shredding(context.vault, Tombstone("request"), marked),
     )
     return KeyTransaction((change,), build_alias_removals(key))
 

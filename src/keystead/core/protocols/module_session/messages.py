@@ -18,7 +18,7 @@ from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
-from keystead.identifiers import Region
+from keystead.identifiers import AliasName, Region
 
 CONTROL_MESSAGE_TYPE: Final = 1
 """The first byte of a control message."""
@@ -274,6 +274,23 @@ class DiscardDamage(msgspec.Struct, frozen=True, array_like=True, tag=51):
     """The key's record, without attachments."""
 
 
+class InspectDeletion(msgspec.Struct, frozen=True, array_like=True, tag=52):
+    """Queries whether a key was deleted and can come back. Response: DeletionResponse."""
+
+    record: KeyRecord
+
+
+class UndeleteKey(msgspec.Struct, frozen=True, array_like=True, tag=53):
+    """Brings back a deleted key. Response: UndeletedKeyResponse."""
+
+    approved: bytes
+    """A change request that names the key and its deletion date."""
+    record: KeyRecord
+    """The key's record, with all key tokens and its aliases."""
+    taken: tuple[AliasName, ...] = ()
+    """Those of the key's KMIP index entries that now belong to other keys."""
+
+
 class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """Notifies the module of the current format level. Response: SupportedFormatLevelsResponse.
 
@@ -499,6 +516,26 @@ class RepairedKeyRecordResponse(msgspec.Struct, frozen=True, array_like=True, ta
     """Whether the metadata record does not decrypt, so that nothing can be repaired."""
 
 
+class DeletionResponse(msgspec.Struct, frozen=True, array_like=True, tag=52):
+    """A key that is alive, or whose deletion a quorum can undo."""
+
+    key: str
+    """The key's ARN."""
+    date: int
+    """The past or future deletion date; 0 if there is none."""
+    is_deleted: bool
+    index_entries: tuple[AliasName, ...] = ()
+    """The index entries that a deleted KMIP object would get back."""
+
+
+class UndeletedKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=53):
+    """The change that brings a key back."""
+
+    change: KeyTransaction
+    ticket: str
+    """Identifies the change in ReportChangeResult."""
+
+
 class SupportedFormatLevelsResponse(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """The newest format levels that the module and its clients can read."""
 
@@ -534,6 +571,8 @@ Request: TypeAlias = (
     | ReportBoundKeys
     | FindDamage
     | DiscardDamage
+    | InspectDeletion
+    | UndeleteKey
     | UseFormatLevel
     | Negotiate
     | Attach
@@ -563,6 +602,8 @@ Response: TypeAlias = (
     | KmsKeyStatusesResponse
     | DamagedKeyPartsResponse
     | RepairedKeyRecordResponse
+    | DeletionResponse
+    | UndeletedKeyResponse
     | SupportedFormatLevelsResponse
     | SessionResponse
     | AttachResponse

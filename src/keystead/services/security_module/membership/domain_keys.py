@@ -1,8 +1,9 @@
 """Holds the domain keys in memory, and seals and opens data under them. Callers must authorize each use."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
 
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.tokens.envelope import Envelope, SealedContentType, encode_header
@@ -20,6 +21,7 @@ class DomainKeys:
         """Start without keys."""
         self._randomness = randomness
         self._keys: Mapping[DomainKeyId, LongTermKey] = {}
+        self._keys_with_retired: Mapping[DomainKeyId, LongTermKey] = {}
         self._newest: DomainKeyId | None = None
         self._prepared: dict[DomainKeyId, Key] = {}
         self.operation_counts: Counter[DomainKeyId] = Counter()
@@ -42,9 +44,21 @@ class DomainKeys:
         This object stores references, not copies. The caller must wipe ``keys`` once a later call has replaced them.
         """
         self._keys = {key: secret for key, secret in keys.items() if key not in retired}
+        self._keys_with_retired = keys
         self._newest = newest
         self.refusal_counts = {key: self.refusal_counts.get(key, 0) for key in retired}
         self._prepared.clear()
+
+    @contextmanager
+    def allow_retired_keys(self) -> Iterator[None]:
+        """Also open data under retired domain keys, for a quorum that could reinstate them. Never await inside."""
+        active = self._keys
+        self._keys = self._keys_with_retired
+        try:
+            yield
+        finally:
+            self._keys = active
+            self._prepared.clear()
 
     def discard_prepared_keys(self) -> None:
         """Discard the cached cipher state of the domain keys. Called after each message that the module receives."""

@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.core.audit.blocks import RecordBlock
 from keystead.core.audit.unstored_changes import UNCONFIRMED_CODE
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.protocols.module_session.work import WorkItemResult
@@ -41,10 +42,14 @@ class UnconfirmedChanges:
             return outcome
         # Anyone may send control messages, but only the service that submitted the request knows its proof.
         ticket = sha256(verified.item.proof).hex()
+        self.await_report(ticket, block)
+        return replace(outcome, message=ticket)
+
+    def await_report(self, ticket: str, block: RecordBlock) -> None:
+        """Expect a report on the change that ``block`` has recorded."""
         self._blocks[ticket] = block
         if len(self._blocks) > MAX_UNCONFIRMED_CHANGES:
             self._correct(next(iter(self._blocks)), UNCONFIRMED_CODE)
-        return replace(outcome, message=ticket)
 
     def record_result(self, ticket: str, code: str) -> bool:
         """Confirm a change, or correct it with ``code``; return False if no such report is awaited.

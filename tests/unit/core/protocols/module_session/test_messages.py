@@ -82,6 +82,8 @@ from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal, 
 from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, KeyId, ModuleId, OperatorId, Region
 
 REQUESTS: list[Request] = [
+    messages.InspectDeletion(KeyRecord(b"head", {1: b"token"}, {})),
+    messages.UndeleteKey(b"approved", KeyRecord(b"head", {1: b"token"}, {}), (AliasName("kmip/nas/id/1"),)),
     Identify(),
     SignGenesis(b"document"),
     Propose(b"approved"),
@@ -117,6 +119,8 @@ REQUESTS: list[Request] = [
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
 RESPONSES: list[Response] = [
+    messages.DeletionResponse("arn", 1, is_deleted=True),
+    messages.UndeletedKeyResponse(KeyTransaction(()), "ticket"),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
     ModulePublicKeysResponse(bytes(32), b"mldsa", b"sealing", RootSlotKind.FILE, "fingerprint"),

@@ -1,0 +1,67 @@
+"""One command brings back a deleted key, on the host itself and on one that is restored from its backups."""
+
+import json
+import re
+import shlex
+
+import botocore.auth
+import pytest
+
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.acceptance.shifted_clock import shift_clock
+from tests.simulators.policies import make_shreddable_policy
+
+pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+def run(data, *words, status=ExitStatus.DONE):
+    result = run_keystead_command(*map(str, words), "--data", str(data))
+    assert result.returncode == status, result.stderr
+    return result.stdout
+
+
+def undelete(data, *keys):
+    options = ("--data", str(data), "--json", "--sign-with", str(data / "operator" / "operator_key"))
+    return run_keystead_command("domain", "request", *options, "undelete-keys", *keys)
+
+
+def create_pending_key(client):
+    arn = client.create_key(Policy=make_shreddable_policy("000000000000"))["KeyMetadata"]["Arn"]
+    blob = client.encrypt(KeyId=arn, Plaintext=b"kept")["CiphertextBlob"]
+    client.schedule_key_deletion(KeyId=arn)
+    return arn, blob
+
+
+def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_path, monkeypatch):
+    original, data = tmp_path / "original", tmp_path / "restored"
+    with running_keystead(original) as service:
+        arn, blob = create_pending_key(service.create_client())
+        shredded, _ = create_pending_key(service.create_client())
+        run(original, "key", "shred", shredded, "--yes")
+        assert f"cancel-key-deletion --key-id {arn}" in undelete(original, arn).stderr
+        (advised,) = re.findall(
+            r"keystead (audit .*)", undelete(original, "11111111-1111-8111-8111-111111111111").stderr
+        )
+        assert arn.rpartition("/")[2] in run_keystead_command(*shlex.split(advised)).stdout
+        run(original, "backup", "--to", tmp_path / "file", "--with-root-slots")
+    run(data, "restore", tmp_path / "file")
+
+    environment = shift_clock(tmp_path / "clock", 31 * 86400, monkeypatch)
+    monkeypatch.setenv("PYTHONPATH", environment["PYTHONPATH"])
+    monkeypatch.setitem(botocore.auth.AUTH_TYPE_MAPS, "v4", botocore.auth.SigV4Auth)
+    with running_keystead(data, environment=environment) as service:
+        client = service.create_client()
+        wait_until(lambda: "keys_ended" in (data / "logs" / "coordinator.log").read_text())
+        assert undelete(data, arn, shredded).returncode == ExitStatus.REFUSED
+        assert get_outcome(client.describe_key, KeyId=arn) == "NotFoundException"
+
+        assert json.loads(undelete(data, arn).stdout) == {"undeleted": [arn]}
+        assert get_outcome(client.decrypt, CiphertextBlob=blob) == "DisabledException"
+        client.enable_key(KeyId=arn)
+        assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
+        assert json.loads(undelete(data, arn).stdout) == {"undeleted": []}
+        assert json.loads(run(data, "repository", "losses", "--json"))["rolled_back_keys"] == []
+    event = json.loads(run(data, "audit", "show", "--operation", "Keystead.UndeleteKey", "--key", arn, "--json"))
+    assert "errorCode" not in event

@@ -1,0 +1,284 @@
+"""A quorum undoes a scheduled deletion, and nothing else, through the coordinator and real modules."""
+
+import asyncio
+from copy import deepcopy
+
+import pytest
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.core.audit.events import build_cloudtrail_event
+from keystead.core.audit.lookup import list_lookup_attributes
+from keystead.core.audit.reading import TrailReader
+from keystead.core.audit.unstored_changes import apply_corrections
+from keystead.core.keys.metadata import BackingKey
+from keystead.core.keys.undeletion import require_reversible_deletion
+from keystead.core.protocols.module_session.messages import UndeleteKey
+from tests.simulators.deleted_keys import DirectConnection, OwnedKey, make_undeleter, run
+from tests.simulators.forgery import remove_approvals
+from tests.simulators.modules import ACCOUNT
+from tests.simulators.shredded_key import request_receipt_signature
+
+PLAINTEXT = "cGF5cm9sbA=="
+with_and_without_sweep = pytest.mark.parametrize("swept", [True, False], ids=["marked", "overdue"])
+
+
+@pytest.fixture
+def key():
+    return OwnedKey()
+
+
+def assert_final(key, reason):
+    before = key.repository.snapshot()
+    with pytest.raises(errors.DeletionIsFinal, match=reason):
+        key.undelete()
+    with pytest.raises(errors.DeletionIsFinal, match=reason):
+        ask_module(key, key.record)
+    assert key.repository.snapshot() == before
+
+
+def ask_module(key, record, host=0):
+    return run(DirectConnection(key.domain.hosts[host]).send_admin_request(UndeleteKey(key.approve(), record)))
+
+
+def read_undeletions(key):
+    host, reader = key.domain.hosts[0], TrailReader()
+    key.pass_days(1)
+    host.module.executor.unconfirmed_changes.settle(key.domain.clock.now())
+    entries = [entry for number in sorted(host.log.files) for entry in reader.read(host.log.read(number))]
+    return list(apply_corrections(entry for entry in entries if entry.standing.action == "Keystead.UndeleteKey"))
+
+
+@with_and_without_sweep
+def test_a_key_comes_back_disabled_with_every_version_but_no_alias_or_grant(key, swept):
+    blobs = [key.call("Encrypt", Plaintext=PLAINTEXT)["CiphertextBlob"]]
+    key.call("RotateKeyOnDemand")
+    blobs.append(key.call("Encrypt", Plaintext=PLAINTEXT)["CiphertextBlob"])
+    assert key.call("CreateAlias", AliasName="alias/payroll") == {}
+    assert key.call("CreateGrant", GranteePrincipal=f"arn:aws:iam::{ACCOUNT}:root", Operations=["Decrypt"])["GrantId"]
+    key.delete(swept=swept)
+    key.pass_days(29)
+    key.undelete()
+    assert key.call("Decrypt", CiphertextBlob=blobs[0]) == "DisabledException"
+    assert run(key.sweeper.sweep()) == 0
+    key.call("EnableKey")
+    assert [key.call("Decrypt", CiphertextBlob=blob)["Plaintext"] for blob in blobs] == [PLAINTEXT] * 2
+    assert key.call("ListGrants")["Grants"] == []
+    assert not key.repository.snapshot().aliases
+
+
+@with_and_without_sweep
+def test_only_a_marked_key_is_added_to_the_count_of_keys(key, swept):
+    key.delete(swept=swept)
+    assert ask_module(key, key.record).change.keys[0].revives is swept
+
+
+def test_a_repeated_request_changes_nothing_and_the_owner_sees_one_event(key):
+    key.delete()
+    approved = key.approve()
+    key.undelete(approved)
+    key.call("EnableKey")
+    key.undelete(approved)
+    assert key.opened.metadata.state == "Enabled"
+    (entry,) = read_undeletions(key)
+    assert entry.use.code == ""
+    assert {("ResourceName", key.arn), ("ReadOnly", "false"), ("Username", "quorum")} <= list_lookup_attributes(entry)
+    event = build_cloudtrail_event(entry)
+    assert (event.recipient_account_id, event.user_identity.user_name) == (ACCOUNT, "quorum")
+
+
+def test_the_audit_trail_shows_an_undeletion_that_was_refused_or_withheld(key):
+    key.delete()
+    run(key.repository.block_writes(key.domain.state.newest_key_id))
+    with pytest.raises(errors.FencedError):
+        key.undelete()
+    ask_module(key, key.record)
+    assert [entry.use.code for entry in read_undeletions(key)] == ["NotStored:FencedError", "MaybeStored:Unconfirmed"]
+
+
+def test_the_coordinator_acts_only_for_a_quorum(key):
+    key.delete()
+    key.undelete()
+    with pytest.raises(errors.QuorumNotMet):
+        key.undelete(remove_approvals(key.approve()))
+
+
+def test_an_approval_fits_no_later_deletion(key):
+    key.delete()
+    first = key.deletion
+    key.undelete()
+    key.delete()
+    with pytest.raises(errors.StateMismatch, match="does not list"):
+        key.undelete(key.approve(first))
+
+
+def test_an_approval_fits_no_other_key(key):
+    key.delete()
+    key.deletion = replace(key.deletion, key=key.arn.replace(key.id, "11111111-1111-8111-8111-111111111111"))
+    with pytest.raises(errors.StateMismatch, match="does not list"):
+        ask_module(key, key.record)
+    with pytest.raises(errors.StateMismatch, match="no record"):
+        key.undelete()
+
+
+def test_an_approval_survives_the_sweep(key):
+    key.delete(swept=False)
+    approved = key.approve()
+    run(key.sweeper.sweep())
+    key.undelete(approved)
+    assert not key.opened.metadata.shredded
+
+
+def test_a_quorum_cannot_cancel_a_pending_deletion(key):
+    key.schedule_deletion()
+    with pytest.raises(errors.StateMismatch, match="is not deleted"):
+        key.undelete()
+
+
+def test_a_late_sweep_does_not_extend_the_30_days(key):
+    key.delete(swept=False)
+    key.pass_days(30)
+    assert_final(key, "30 days")
+    run(key.sweeper.sweep())
+    assert_final(key, "30 days")
+
+
+@with_and_without_sweep
+def test_shredding_makes_a_deletion_final_with_one_write(key, swept):
+    key.delete(swept=swept)
+    earlier = key.record
+    response = key.call("Keystead.ShredKey")
+    shredded = key.record
+    assert (key.call("Keystead.ShredKey"), key.record) == (response, shredded)
+    assert_final(key, "it was shredded$")
+    with pytest.raises(errors.RecordError, match="outdated"):
+        ask_module(key, earlier)
+
+
+def test_a_module_that_missed_the_shredding_is_not_asked_for_a_second_opinion(key):
+    key.delete()
+    earlier = deepcopy(key.repository)
+    key.call("Keystead.ShredKey")
+    key.undeleter = make_undeleter(key.domain, earlier)
+    with pytest.raises(errors.RecordError, match="outdated"):
+        key.undelete()
+
+
+def test_the_index_is_consulted_first(key):
+    async def report_rollback(key_id):
+        raise errors.KeyRolledBack(key_id)
+
+    key.delete()
+    key.undeleter.check_key = report_rollback
+    with pytest.raises(errors.KeyRolledBack, match=key.id):
+        key.undelete()
+
+
+@with_and_without_sweep
+def test_a_rule_that_is_due_with_the_deletion_is_the_cause(key, swept):
+    key.call("Keystead.PutShreddingRule", AgeInDays=7)
+    key.delete(swept=swept)
+    assert_final(key, "it was shredded$")
+
+
+def test_a_rule_that_becomes_due_later_makes_the_deletion_final(key):
+    key.call("Keystead.PutShreddingRule", AgeInDays=10)
+    key.delete()
+    key.pass_days(3)
+    assert_final(key, "rule has become due")
+
+
+def test_a_rule_comes_back_with_a_week_of_notice(key):
+    key.call("Keystead.PutShreddingRule", AgeInDays=10)
+    key.delete()
+    key.undelete()
+    key.pass_days(6)
+    assert run(key.sweeper.sweep()) == 0
+    key.pass_days(1)
+    assert run(key.sweeper.sweep()) == 1
+
+
+def test_a_multi_region_key_is_final():
+    key = OwnedKey(MultiRegion=True)
+    key.delete()
+    assert_final(key, "multi-Region")
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [({"signers": (bytes(32),)}, "signers"), ({"store": BackingKey(store="cks-1", key="a")}, "custom key store")],
+)
+def test_a_key_that_depends_on_another_party_is_final(key, fields, reason):
+    key.delete()
+    opened = replace(key.opened, metadata=replace(key.opened.metadata, **fields))
+    with pytest.raises(errors.DeletionIsFinal, match=reason):
+        require_reversible_deletion(opened, key.domain.state, key.domain.clock.now())
+
+
+def test_a_key_without_material_whose_shredding_is_complete_is_final():
+    key = OwnedKey(Origin="EXTERNAL")
+    key.delete()
+    assert key.call("Keystead.DescribeShredding")["ShreddingStatus"] == "SHRED_COMPLETE"
+    assert_final(key, "never had key material")
+
+
+def test_an_unfinished_upgrade_writes_the_old_tombstone_which_is_final(key):
+    key.restart_modules(level=5)
+    key.delete(swept=False)
+    with pytest.raises(errors.NeedsHigherLevel):
+        key.undelete()
+    run(key.sweeper.sweep())
+    assert key.opened.metadata.format == 1
+    key.restart_modules(level=6)
+    assert_final(key, "before the upgrade")
+
+
+def test_the_sweep_waits_until_a_restarted_module_can_record_the_cause(key):
+    async def sweep_before_the_level_arrives():
+        for host in key.domain.hosts:
+            asyncio.get_running_loop().call_later(1, host.module.vault.permitted_level.raise_to, 6)
+        return await key.sweeper.sweep()
+
+    key.delete(swept=False)
+    key.restart_modules(level=None)
+    assert run(sweep_before_the_level_arrives()) == 1
+    assert key.opened.metadata.tombstone.cause == "deletion"
+
+
+def test_shredding_does_not_wait_for_the_format_level(key):
+    key.delete()
+    key.restart_modules(level=None)
+    assert key.call("Keystead.ShredKey")["ShreddingStatus"] == "SHRED_PENDING"
+    key.restart_modules(level=6)
+    assert_final(key, "it was shredded")
+
+
+def test_a_key_under_a_retired_domain_key_comes_back_and_survives_the_drop(key):
+    blob = key.call("Encrypt", Plaintext=PLAINTEXT)["CiphertextBlob"]
+    key.delete()
+    old = key.retire_domain_key()
+    tombstone = key.record
+    key.undelete()
+    with pytest.raises(errors.RetiredKey):
+        key.domain.hosts[0].module.domain_keys.get_key_for_derivation(old)
+    key.drop_domain_key(old)
+    for host in (0, 1):
+        assert isinstance(request_receipt_signature(key.domain, tombstone, host), errors.RecordError)
+    key.call("EnableKey")
+    assert key.call("Decrypt", CiphertextBlob=blob)["Plaintext"] == PLAINTEXT
+    key.call("Keystead.ShredKey")
+    assert key.call("Keystead.DescribeShredding")["AwaitedDomainKeys"] == [key.domain.state.newest_key_id.hex()]
+
+
+def test_a_key_with_a_receipt_is_final(key):
+    key.delete()
+    key.drop_domain_key(key.retire_domain_key())
+    assert request_receipt_signature(key.domain, key.record).signature
+    assert_final(key, "was dropped")
+
+
+def test_a_withheld_key_token_is_not_left_under_the_old_domain_key(key):
+    key.call("RotateKeyOnDemand")
+    key.delete()
+    with pytest.raises(errors.RecordError, match="lacks the key token"):
+        ask_module(key, replace(key.record, tokens={2: key.record.tokens[2]}))
