@@ -1,6 +1,8 @@
 """Continuous backup under load, kills, outages, damage and rollbacks, on each engine and each kind of target."""
 
 import json
+import re
+import shlex
 import shutil
 import threading
 import time
@@ -33,6 +35,7 @@ from tests.acceptance.test_continuous_backup import (
 from tests.acceptance.test_documents import run_in_one_shell
 from tests.hosts import pages
 from tests.integration.test_object_store import OBJECT_STORE_KEY_FILE, ObjectStore
+from tests.simulators.policies import make_shreddable_policy
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -220,6 +223,36 @@ def test_a_snapshot_of_the_only_host_is_noticed_and_its_keys_come_back_from_the_
         wait_for_report(data, failing=False, host_rolled_back=True)
         run("backup", "--data", data, "--to", tmp_path / "newer.backup")
         assert wait_for_report(data, host_rolled_back=False)["problems"] == []
+
+
+@only_sqlite("a clone of a single host includes its database")
+def test_the_original_keeps_the_keys_that_its_clone_has_destroyed(tmp_path: Path) -> None:
+    data, original, target = tmp_path / "data", tmp_path / "original", tmp_path / "changes"
+    target.mkdir()
+    with running_keystead(data) as service:
+        run("backup", "continuous", "--data", data, "--to", target)
+        ciphertexts = [create_ciphertext(service) for _ in range(3)]
+        shredded, deleted, rotated = (key["KeyId"] for key in service.create_client().list_keys()["Keys"])
+        wait_until_shipped(data)
+    shutil.copytree(data, original, ignore=shutil.ignore_patterns("run"))
+    with running_keystead(data) as clone:
+        client = clone.create_client()
+        client.put_key_policy(KeyId=shredded, Policy=make_shreddable_policy("000000000000"))
+        run("key", "shred", shredded, "--yes", "--data", data)
+        client.schedule_key_deletion(KeyId=deleted)
+        client.rotate_key_on_demand(KeyId=rotated)
+        wait_until_shipped(data)
+    shutil.rmtree(data)
+    original.rename(data)
+    with running_keystead(data) as service:
+        client = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
+        wait_until(lambda: get_outcome(client.describe_key, KeyId=shredded) != "served")
+        recovery = run_keystead_command("repository", "recover", "--yes", "--json", "--data", str(data))
+        assert json.loads(recovery.stdout) == {"recovered": 2, "remaining": 2, "unconfirmed_keys": [shredded, deleted]}
+        assert get_outcome(client.describe_key, KeyId=deleted) == "KMSInternalException"
+        (advised,) = re.findall(r"keystead (repository accept-loss [^;]*)", recovery.stderr)
+        run(*shlex.split(advised), "--yes")
+        require_decrypted(service, ciphertexts)
 
 
 def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being_used(tmp_path: Path) -> None:

@@ -49,14 +49,21 @@ def recover(
             show_default="before-recovery in the data directory",
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation on a terminal.")] = False,
+    confirm_destruction: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="KEY",
+            help="Apply a destruction of this key (ID or ARN) that only the backup target has. Can be repeated.",
+        ),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask on a terminal. This confirms no destruction.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Restore lost changes to the database from the hosts' copies of the change journal."""
     from keystead.admin.repository.lost_changes import recover_lost_changes
 
-    raise typer.Exit(recover_lost_changes(data, copy, save_in, yes=yes, as_json=as_json))
+    raise typer.Exit(recover_lost_changes(data, copy, save_in, confirm_destruction or [], yes=yes, as_json=as_json))
 
 
 @app.command("accept-loss")

@@ -158,6 +158,11 @@ def find_affected_keys(content: bytes) -> frozenset[KeyId]:
             return frozenset()
 
 
+def find_discarded_keys(content: bytes) -> frozenset[KeyId]:
+    """Return the ids of the keys whose rows an encoded change deletes."""
+    return find_affected_keys(content) - {key.key_id for key in list_key_changes(content)}
+
+
 def compute_next_batch_length(sizes: Iterable[int]) -> int:
     """Return how many leading items fit into one batch, given their sizes in bytes."""
     count = total = 0

@@ -60,6 +60,19 @@ class RecordedUses:
         return hashes
 
 
+def list_state_changes(content: bytes) -> list[KeyChange]:
+    """Return the key records that an encoded change writes, except for rewraps and updates of the last use."""
+    with suppress(FormatError):
+        match journal.CHANGE_CODEC.decode(content):
+            case journal.KeysUsedEvent(change):
+                return [key for key in change.keys if not replaces_only_metadata(key)]
+            case journal.KeysChangedEvent(change) | journal.GrantsChangedEvent(change):
+                return list(change.keys)
+            case _:
+                pass
+    return []
+
+
 def replaces_only_metadata(key: KeyChange) -> bool:
     """Return whether a change replaces the metadata of an existing key, and nothing else."""
     return bool(key.replaces) and not (key.tokens or key.attachments or key.removed or key.ends or key.revives)

@@ -3,6 +3,7 @@
 from collections.abc import Set as AbstractSet
 
 from keystead.core import journal
+from keystead.core.keys.destruction import find_visible_destruction
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 
@@ -44,12 +45,12 @@ class RecoveryPlan:
             self.is_complete = False
         self._changed_records |= records
         self.changed_keys |= affected
-        self.keys_losing_material |= affected - {key.key_id for key in written}
+        self.keys_losing_material |= journal.find_discarded_keys(content)
         for key in written:
             self._replaced_heads.add(key.replaces)
             if not key.replaces:
                 self.created_keys.add(key.key_id)
-            if key.ends or key.removed:
+            if find_visible_destruction(key):
                 self.keys_losing_material.add(key.key_id)
             if key.head_domain_key in self._dropped:
                 self._dropped_key_by_head[sha256(key.head)] = key.head_domain_key

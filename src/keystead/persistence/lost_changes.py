@@ -5,7 +5,7 @@ recovered, writers reject changes, and the affected keys are marked so that read
 """
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
 from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple, Protocol
@@ -28,11 +28,15 @@ from keystead.persistence.journal_replay import replay_change
 from keystead.persistence.key_reader import ROW_KIND_FOR_ROLLED_BACK_KEY
 from keystead.primitives.digest import sha256
 
+TARGET_REPORTER: Final = "the backup target"
+"""Begins the stored name of every reporter whose evidence is a backup target, to which a clone can write too."""
 _MAX_BATCH_CHANGES: Final = 100
 _INSERT_LOST_CHANGE: Final = """
 INSERT INTO lost_changes (digest, position, ordinal, created, reporter, recovered, content) VALUES (?, ?, ?, ?, ?, 0, ?)
 ON CONFLICT (digest) DO NOTHING
 """
+_REPLACE_TARGET_REPORTER_SQL: Final = "UPDATE lost_changes SET reporter = ? WHERE digest = ? AND reporter LIKE ?"
+_SELECT_STORED_HEAD: Final = "SELECT head FROM keys WHERE key_id = ?"
 _IS_CHANGE_RECOVERED_SQL: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
 _SELECT_LOST_CHANGES_SUMMARY: Final = """
 SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
@@ -43,7 +47,7 @@ SELECT position, ordinal, digest, length(content) FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
 _SELECT_LOST_CHANGES_PAGE: Final = """
-SELECT position, ordinal, digest, created, content FROM lost_changes
+SELECT position, ordinal, digest, created, content, reporter FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
 _MARK_CHANGE_RECOVERED_SQL: Final = (
@@ -96,6 +100,13 @@ class LostChange(NamedTuple):
     time: int
     content: bytes
     """Empty if this is a placeholder for all changes up to ``position``, which the reporting host has no copy of."""
+    reporter: str = ""
+    """Empty until the change is stored."""
+
+    @property
+    def is_only_in_target(self) -> bool:
+        """Whether no host has reported the change from its own copy of the journal."""
+        return self.reporter.startswith(TARGET_REPORTER)
 
 
 class DataLossSummary(NamedTuple):
@@ -223,6 +234,8 @@ async def _queue_changes_for_recovery(
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
         await transaction.execute(_INSERT_LOST_CHANGE, values)
+        if not reporter.startswith(TARGET_REPORTER):  # it must not matter who reports first
+            await transaction.execute(_REPLACE_TARGET_REPORTER_SQL, (reporter, lost.digest, f"{TARGET_REPORTER}%"))
         await mark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
@@ -268,44 +281,82 @@ async def count_changes_by_key(database: Queries) -> Counter[KeyId]:
     return counts
 
 
+async def read_stored_head(database: Queries, key_id: KeyId) -> bytes:
+    """Return a key's sealed metadata even if the key is blocked; empty if there is none."""
+    rows = await database.fetch(_SELECT_STORED_HEAD, (key_id,))
+    return bytes(rows[0][0]) if rows else b""
+
+
 async def recover_changes(
     database: Database,
     report_progress: Callable[[int], None] = lambda _: None,
     report_outdated: Callable[[KeyId], None] = lambda _: None,
     report_overwritten_use: Callable[[KeyId], None] = lambda _: None,
+    may_apply: Callable[[LostChange], bool] = lambda _: True,
 ) -> int:
     """Reapply the changes that the database has lost, and return how many were reapplied.
 
     A change is skipped, and stays in the table ``lost_changes``, if its key has been modified since or if an earlier
     change is missing. Updates of a key's last use do not count, and are overwritten. ``report_outdated`` receives each
     key that had more such updates than lost changes: a running module may reject its recovered record as outdated.
-    ``report_overwritten_use`` receives each key that had any.
+    ``report_overwritten_use`` receives each key that had any. A change that ``may_apply`` rejects is skipped too, and
+    a later call can apply it with all that builds on it.
 
     The call can safely be interrupted and repeated. Raises RepositoryUnavailable.
     """
     remaining = await count_changes_by_key(database)
-    uses = RecordedUses(remaining)
-    async for content in SqlJournal(database).read_changes_after(0):
-        uses.add_change(content)
+    uses = await _read_recorded_uses(database, remaining)
+    waiting: set[KeyId] = set()
     recovered = 0
     async for page in list_lost_changes(database):
         for lost in page:
             keys = find_affected_keys(lost.content)
             complete = {key for key in keys if remaining[key] == 1}
+            if not may_apply(lost):
+                waiting |= keys
+                continue
             try:
                 rebased = lost._replace(content=uses.rebase_change(lost.content))
+                if not keys and any(key.key_id in waiting for key in list_key_changes(lost.content)):
+                    # A rewrap covers many keys. It stays queued, because the waiting ones will need it later.
+                    await database.write(partial(_replay_and_record, rebased.content))
+                    continue
                 await database.write(partial(_recover_change, rebased, keys - complete, complete))
             except (ConflictError, DuplicateError, FormatError):
+                if waiting:  # it may build on a change that waits
+                    waiting |= keys
                 continue
-            for key in list_key_changes(lost.content):
-                if uses.count_uses(key):
-                    report_overwritten_use(key.key_id)
-                if uses.count_uses(key) > remaining[key.key_id]:
-                    report_outdated(key.key_id)
+            _report_overwritten_uses(lost, uses, remaining, report_outdated, report_overwritten_use)
             remaining.subtract(keys)
             recovered += 1
         report_progress(recovered)
     return recovered
+
+
+async def _read_recorded_uses(database: Database, key_ids: Container[KeyId]) -> RecordedUses:
+    uses = RecordedUses(key_ids)
+    async for content in SqlJournal(database).read_changes_after(0):
+        uses.add_change(content)
+    return uses
+
+
+def _report_overwritten_uses(
+    lost: LostChange,
+    uses: RecordedUses,
+    remaining: Counter[KeyId],
+    report_outdated: Callable[[KeyId], None],
+    report_overwritten_use: Callable[[KeyId], None],
+) -> None:
+    for key in list_key_changes(lost.content):
+        if uses.count_uses(key):
+            report_overwritten_use(key.key_id)
+        if uses.count_uses(key) > remaining[key.key_id]:
+            report_outdated(key.key_id)
+
+
+async def _replay_and_record(content: bytes, transaction: Transaction) -> None:
+    await replay_change(content, transaction)
+    await transaction.execute(INSERT_PENDING_CHANGE, (content,))
 
 
 async def _recover_change(
@@ -314,8 +365,7 @@ async def _recover_change(
     # The row is kept, so that a host that reports the same change later does not block writes again.
     if not await transaction.execute(_MARK_CHANGE_RECOVERED_SQL, (b"", lost.digest)):
         raise ConflictError(f"the change at journal position {lost.position} has already been recovered")
-    await replay_change(lost.content, transaction)
-    await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
+    await _replay_and_record(lost.content, transaction)
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
     await mark_keys_as_rolled_back(incomplete, transaction)
     await unmark_keys_as_rolled_back(complete, transaction)

@@ -33,6 +33,7 @@ NEED_NO_SIGNATURE = {
     # The module acts only on what a sealed record says, and stores nothing.
     messages.AttestDue,
     messages.FindDamage,
+    messages.FindDestruction,
     messages.FindPendingReplication,
     messages.InspectDeletion,
     messages.ReportBoundKeys,

@@ -15,10 +15,13 @@ from keystead.backup.full.create import copy_repository
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import AddDomainKey
+from keystead.core.journal import encode_rewrapped_key_changes
 from keystead.core.keys.record import KeyTransaction
-from keystead.errors import ChangesStopped
+from keystead.errors import ChangesStopped, KeyRolledBack
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
+from keystead.persistence.journal_replay import replay_change
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.admin import test_continuous_backup
 from tests.unit.persistence.test_keys import make_metadata_change
@@ -157,7 +160,7 @@ def test_only_uses_are_overwritten_and_the_result_can_be_restored(host, capsys, 
     change_key(b"used or changed", records_use=is_use)
     with pytest.raises(ChangesStopped):
         host.ship()
-    status = run_repository_command(host, "recover")
+    status = run_repository_command(host, "recover", "--confirm-destruction", "a")  # no module can check it
     if is_use:
         printed = capsys.readouterr().err
         assert "restart the security modules" in printed
@@ -168,3 +171,88 @@ def test_only_uses_are_overwritten_and_the_result_can_be_restored(host, capsys, 
     else:
         assert "1 of the changes cannot be recovered" in capsys.readouterr().err
         assert (status, [*(host.data / "before-recovery").iterdir()]) == (ExitStatus.FAILED, [])
+
+
+def read_head(host, key_id):
+    return host.run(host.ports.reader.get_record(key_id)).head
+
+
+def build_change(host, key_id, head, **fields):
+    domain_key = host.domain.state.newest_key_id
+    return make_metadata_change(head, read_head(host, key_id), key_id=key_id, domain_key=domain_key, **fields)
+
+
+def store_change(host, key_id, head, *, records_use=False, **fields):
+    change = KeyTransaction((build_change(host, key_id, head, **fields),))
+    host.run(host.ports.writer.apply(change, records_use=records_use))
+
+
+@pytest.mark.parametrize(
+    ("destroy", "effect"),
+    [
+        (lambda host: store_change(host, "a", b"shredded", ends=True), "shreds"),
+        (lambda host: store_change(host, "a", b"without material", removed=(1,)), "removes key material"),
+        (lambda host: host.run(host.ports.writer.remove("a", read_head(host, "a"))), "discards"),
+        (lambda host: store_change(host, "a", b"sealed"), "no security module could check"),
+    ],
+)
+def test_a_destruction_from_the_target_blocks_its_key_until_it_is_confirmed(host, capsys, destroy, effect):
+    host.take_snapshot()
+    destroy(host)
+    host.ship_each("b")
+    revert(host)
+    assert run_repository_command(host, "recover", "--confirm-destruction", "typo") == ExitStatus.NOT_FOUND
+    assert host.count_lost() == 2
+    assert run_repository_command(host, "recover", "--yes", "--confirm-destruction", "b") == ExitStatus.FAILED
+    assert (list_keys(host.data), host.count_lost()) == ("ab", 1)
+    with pytest.raises(KeyRolledBack):
+        read_head(host, "a")
+    printed = capsys.readouterr().err
+    assert effect in printed
+    (advised,) = re.findall(r"keystead (repository recover .*)", printed)
+    assert run_cli(shlex.split(advised)) == ExitStatus.DONE
+    assert host.count_lost() == 0
+
+
+def test_a_terminal_asks_for_each_key(host, monkeypatch):
+    host.ship_each("b")
+    host.take_snapshot()
+    for key_id in "ab":
+        store_change(host, key_id, b"shredded", ends=True)
+    host.ship()
+    revert(host)
+    monkeypatch.setattr("sys.stdin", Terminal("yes\nno\nyes\n"))
+    assert run_repository_command(host, "recover") == ExitStatus.FAILED
+    assert (read_head(host, "b"), host.count_lost()) == (b"shredded", 1)
+
+
+def test_a_destruction_in_a_hosts_journal_needs_no_confirmation_although_the_target_reported_it_first(host):
+    host.take_snapshot()
+    store_change(host, "a", b"shredded", ends=True)
+    host.ship()
+    copy_repository(host.data, host.folder / "journal.sqlite")
+    revert(host)
+    assert run_repository_command(host, "recover", "--from", host.folder / "journal.sqlite") == ExitStatus.DONE
+    assert read_head(host, "a") == b"shredded"
+
+
+def test_a_rewrap_serves_other_keys_at_once_and_the_blocked_key_after_its_confirmation(host):
+    async def write_rewrap(transaction):
+        await replay_change(rewrap, transaction)
+        await transaction.execute(INSERT_PENDING_CHANGE, (rewrap,))
+
+    async def store_rewrap():
+        await host.database.write(write_rewrap)
+
+    host.ship_each("b")
+    host.take_snapshot()
+    store_change(host, "a", b"shredded", ends=True)
+    (rewrap,) = encode_rewrapped_key_changes([build_change(host, key_id, b"rewrapped") for key_id in "ab"])
+    host.run(store_rewrap())
+    store_change(host, "b", b"used", records_use=True)
+    host.ship()
+    revert(host)
+    assert run_repository_command(host, "recover") == ExitStatus.FAILED
+    assert read_head(host, "b") == b"used"
+    assert run_repository_command(host, "recover", "--confirm-destruction", "a") == ExitStatus.DONE
+    assert [read_head(host, key_id) for key_id in "ab"] == [b"rewrapped", b"used"]

@@ -14,7 +14,7 @@ import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.repository import recovery_safeguards
+from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
@@ -25,7 +25,7 @@ from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
-from keystead.identifiers import KeyId
+from keystead.identifiers import KeyId, key_id_from_arn
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence import lost_changes, rolled_back_keys, sqlite
 from keystead.persistence.database import Database
@@ -34,6 +34,7 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.lost_changes import DataLossSummary
 from keystead.persistence.schema import SqlDataFormatLevelRepository
+from keystead.primitives.digest import sha256
 
 T = TypeVar("T")
 LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
@@ -114,28 +115,69 @@ def print_lost_changes(data: Path, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def recover_lost_changes(data: Path, copy: Path | None, save_in: Path | None, *, yes: bool, as_json: bool) -> int:
+def recover_lost_changes(
+    data: Path, copy: Path | None, save_in: Path | None, destroy: Sequence[str], *, yes: bool, as_json: bool
+) -> int:
     """Restore the missing changes, including those in the journal ``copy``; raises OperatorError if some remain.
 
     Nothing changes until the plan has been checked, shown and confirmed, and the database is saved in ``save_in``.
+    ``destroy`` has the keys whose destruction the operator confirms, in case only a backup target has it.
     """
     if copy is not None and not copy.is_file():
         raise NotFoundError(
             f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {LOST_CHANGES_DOCS_PATH}"
         )
     plan = _run_on_database(data, partial(_build_safe_plan, data, copy))
+    review = destructions.DestructionReview(data)
     recovered = 0
     if plan.change_count:
+        confirmed = _run_on_database(data, partial(_resolve_confirmed_keys, data, destroy, plan))
         _print_plan(plan)
         # Without a terminal there is no answer, and scripts go on.
         if not yes and confirm("Recover these changes?") is False:
             raise ForbiddenError("the recovery was not confirmed, so nothing was changed", "type yes, or add --yes")
-        recovered = _save_database_and_recover(data, copy, save_in or data / RECOVERY_COPY_DIRECTORY)
+        witnessed = _run_on_database(data, partial(_list_changes_in_file, copy))
+        _run_on_database(data, partial(review.inspect_changes, witnessed=witnessed))
+        review.collect_confirmations(confirmed, may_ask=not yes)
+        recovered = _save_database_and_recover(data, copy, save_in or data / RECOVERY_COPY_DIRECTORY, review)
+    return _report_recovery(data, plan, recovered, sorted(review.unconfirmed), as_json=as_json)
+
+
+async def _resolve_confirmed_keys(
+    data: Path, keys: Sequence[str], plan: RecoveryPlan, database: Database
+) -> set[KeyId]:
+    """Return the IDs of these keys. Names are not accepted, because a lost change may have moved them."""
+    key_ids = {key_id_from_arn(key) or KeyId(key) for key in keys}
+    for key_id in sorted(key_ids - plan.changed_keys):
+        if not await lost_changes.read_stored_head(database, key_id):
+            raise NotFoundError(
+                f"no key has the ID {key_id}, so nothing was changed",
+                f"list the affected keys with {format_command('repository', 'losses', data=data)}",
+            )
+    return key_ids
+
+
+async def _list_changes_in_file(copy: Path | None, database: Database) -> set[bytes]:
+    """Return the digests of the lost changes that a host's copy of the journal has."""
+    digests: set[bytes] = set()
+    if copy is not None:
+        await _compare_with_file(database, copy, preview=lambda content: digests.add(sha256(content)))
+    return digests
+
+
+def _report_recovery(
+    data: Path, plan: RecoveryPlan, recovered: int, unconfirmed: Sequence[KeyId], *, as_json: bool
+) -> int:
     remaining = _run_on_database(data, lost_changes.summarize_losses)
     if as_json:
-        print_json({"recovered": recovered, "remaining": 0 if remaining is None else remaining.changes})
+        count = 0 if remaining is None else remaining.changes
+        print_json({"recovered": recovered, "remaining": count, "unconfirmed_keys": unconfirmed})
     else:
         print_lines(f"changes recovered: {recovered}")
+    if unconfirmed:
+        raise destructions.build_unconfirmed_error(
+            unconfirmed, data, recovery_safeguards.suggest_alternative(plan, data)
+        )
     if remaining is not None:
         step = recovery_safeguards.suggest_alternative(plan, data)
         step = step or f"list the keys with {format_command('repository', 'losses', data=data)}"
@@ -172,7 +214,9 @@ def _print_plan(plan: RecoveryPlan) -> None:
     )
 
 
-def _save_database_and_recover(data: Path, copy: Path | None, directory: Path) -> int:
+def _save_database_and_recover(
+    data: Path, copy: Path | None, directory: Path, review: destructions.DestructionReview
+) -> int:
     """Save the database in a directory, apply the lost changes, and return how many were applied."""
     outdated: set[str] = set()
 
@@ -182,7 +226,11 @@ def _save_database_and_recover(data: Path, copy: Path | None, directory: Path) -
         if copy is not None:
             await _compare_with_file(database, copy)
         return await lost_changes.recover_changes(
-            database, lambda count: print_message(f"recovered: {count}"), outdated.add, _warn_about_overwritten_use
+            database,
+            lambda count: print_message(f"recovered: {count}"),
+            outdated.add,
+            _warn_about_overwritten_use,
+            review.may_apply,
         )
 
     print_message(f"saving the database in {directory}")

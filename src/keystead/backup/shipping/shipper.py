@@ -79,7 +79,7 @@ class JournalShipper:
         self._context = context
         self._report = context.report
         self._journal = SqlJournal(context.database)
-        self._reporter = f"the backup target of {context.host}"
+        self._reporter = f"{lost_changes.TARGET_REPORTER} of {context.host}"
         self._notices = NoticeKeeper(settings.place, partial(context.open_stream, settings), context.disk)
         stream_id = derive_stream_id(settings.stream_key)
         self._progress = BackupProgress(stream_id, NULL_SEGMENT_REFERENCE, settings.written, settings.written)

@@ -32,6 +32,7 @@ _KEY_RECORD_MESSAGES: Final = (
     messages.DiscardDamage,
     messages.InspectDeletion,
     messages.UndeleteKey,
+    messages.FindDestruction,
 )
 """Messages about key records. A module that is out of service cannot open records, and would report nothing as due."""
 
@@ -200,6 +201,10 @@ def _find_damaged_record_parts(module: SecurityModule, request: messages.FindDam
     return damaged_keys.find_damage_in_key_record(module, request)
 
 
+def _find_destruction(module: SecurityModule, request: messages.FindDestruction, _now: int) -> Response:
+    return messages.DestructionResponse(tuple(key_maintenance.compare_records(module, pair) for pair in request.heads))
+
+
 def _allow_newer_data_formats(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
     module.vault.permitted_level.raise_to(request.level)
     # If the disk fails, the next audit record tries again and reports the error.
@@ -252,6 +257,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.DiscardDamage: damaged_keys.discard_damage_in_key_record,
     messages.InspectDeletion: undeletion.inspect_deletion,
     messages.UndeleteKey: undeletion.undelete_key,
+    messages.FindDestruction: _find_destruction,
     messages.UseFormatLevel: _allow_newer_data_formats,
 }
 """Handlers of the messages that do not depend on the connection."""

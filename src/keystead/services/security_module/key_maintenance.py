@@ -13,6 +13,7 @@ from typing import Final
 
 from keystead.core.key_stores.store import get_kms_key_state_for_key_store
 from keystead.core.keys import scheduled_deletion
+from keystead.core.keys.destruction import Destruction, find_destruction
 from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_unsigned_shredding_receipt, sign_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
 from keystead.core.keys.versions import rotate_due_key as next_version
@@ -152,6 +153,18 @@ def _get_key_status(
         return get_kms_key_state_for_key_store(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
     except RecordError:
         return None
+
+
+def compare_records(module: SecurityModule, heads: tuple[bytes, bytes]) -> Destruction:
+    """Return how the second metadata record of a key endangers the material of the first.
+
+    The rollback guard does not see the second record. It would reject the first after an operator chose to keep it.
+    """
+    try:
+        before, after = (module.vault.open_record(KeyRecord(head, {}, {})).metadata for head in heads)
+    except RecordError:
+        return Destruction.UNKNOWN
+    return find_destruction(before, after)
 
 
 def rotate_due_keys(module: SecurityModule, heads: tuple[bytes, ...], now: int) -> tuple[KeyTransaction | None, ...]:

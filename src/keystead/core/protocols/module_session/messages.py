@@ -14,6 +14,7 @@ import msgspec
 from keystead.core import encoding
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSlotKind
+from keystead.core.keys.destruction import Destruction
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
@@ -34,6 +35,7 @@ NONCE_BYTES: Final = 16
 
 MAX_RECORDS_PER_MESSAGE: Final = 256
 """Maximum number of metadata records in a message."""
+MAX_COMPARISONS_PER_MESSAGE: Final = 32
 
 CallNumber = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 Level = Annotated[int, msgspec.Meta(ge=1, lt=2**16)]
@@ -291,6 +293,13 @@ class UndeleteKey(msgspec.Struct, frozen=True, array_like=True, tag=53):
     """Those of the key's KMIP index entries that now belong to other keys."""
 
 
+class FindDestruction(msgspec.Struct, frozen=True, array_like=True, tag=54):
+    """Queries how later records of keys endanger their material. Response: DestructionResponse."""
+
+    heads: Annotated[tuple[tuple[bytes, bytes], ...], msgspec.Meta(max_length=MAX_COMPARISONS_PER_MESSAGE)]
+    """Pairs of an earlier and a later sealed metadata record of one key."""
+
+
 class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """Notifies the module of the current format level. Response: SupportedFormatLevelsResponse.
 
@@ -536,6 +545,12 @@ class UndeletedKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=53)
     """Identifies the change in ReportChangeResult."""
 
 
+class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=54):
+    """One result for each pair of records."""
+
+    results: tuple[Destruction, ...]
+
+
 class SupportedFormatLevelsResponse(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """The newest format levels that the module and its clients can read."""
 
@@ -573,6 +588,7 @@ Request: TypeAlias = (
     | DiscardDamage
     | InspectDeletion
     | UndeleteKey
+    | FindDestruction
     | UseFormatLevel
     | Negotiate
     | Attach
@@ -604,6 +620,7 @@ Response: TypeAlias = (
     | RepairedKeyRecordResponse
     | DeletionResponse
     | UndeletedKeyResponse
+    | DestructionResponse
     | SupportedFormatLevelsResponse
     | SessionResponse
     | AttachResponse

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSlotKind
+from keystead.core.keys.destruction import Destruction
 from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.core.protocols.module_session import messages, work
@@ -82,6 +83,7 @@ from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal, 
 from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, KeyId, ModuleId, OperatorId, Region
 
 REQUESTS: list[Request] = [
+    messages.FindDestruction(((b"before", b"after"),)),
     messages.InspectDeletion(KeyRecord(b"head", {1: b"token"}, {})),
     messages.UndeleteKey(b"approved", KeyRecord(b"head", {1: b"token"}, {}), (AliasName("kmip/nas/id/1"),)),
     Identify(),
@@ -119,6 +121,7 @@ REQUESTS: list[Request] = [
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
 RESPONSES: list[Response] = [
+    messages.DestructionResponse((Destruction.ENDED,)),
     messages.DeletionResponse("arn", 1, is_deleted=True),
     messages.UndeletedKeyResponse(KeyTransaction(()), "ticket"),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
