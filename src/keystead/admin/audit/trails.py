@@ -29,7 +29,7 @@ from keystead.core.audit.unstored_changes import (
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.store import AuditTrailPosition
-from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONFIRMATION
+from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONFIRMATION, UNDELETE_KEY_ACTION
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
 from keystead.host import data_directory, service_names, system, terminal
@@ -38,7 +38,7 @@ from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.services.archiver.archives import Archive
 
-_INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
+_INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register", UNDELETE_KEY_ACTION)
 """Operations that the authentication service performs on the identity store on its own initiative."""
 _COMMAND_PREFIXES: Final = ("principal-", "emergency-", "backup-", "repository-")
 """The groups of commands that write to the audit trail."""

@@ -48,7 +48,6 @@ _RECORDED_CONDITION_KEYS: Final = (
 NonNegativeInt = Annotated[int, Meta(ge=0)]
 QUORUM_PRINCIPAL: Final = "quorum"
 """The caller in the record of a change that the operators approved. Customers do not learn the operators' names."""
-UNDELETE_KEY_ACTION: Final = "Keystead.UndeleteKey"
 
 
 class ModuleAuditFileHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):

@@ -906,10 +906,12 @@ def find_operation(name: str) -> Operation:
     return operation
 
 
+UNDELETE_KEY_ACTION: Final = "Keystead.UndeleteKey"
+"""The name of an undeletion in audit trails. It has no row, because only a quorum can request it."""
 OPERATIONS_THAT_NEED_CONFIRMATION: Final = frozenset(
-    name for name, operation in OPERATIONS.items() if operation.mutates
+    (UNDELETE_KEY_ACTION, *(name for name, operation in OPERATIONS.items() if operation.mutates))
 ).difference({extension.ENCRYPT_OPERATION, extension.REKEY_OPERATION, extension.REKEY_BATCH_OPERATION})
-"""The changes that a front end must confirm to the audit trail.
+"""The changes that a front end or the coordinator must confirm to the audit trail.
 
 The exceptions can create a key, but their result has left the module either way. A front end must not disown a use.
 """

@@ -10,6 +10,7 @@ from keystead.core.keys.kmip import list_name_and_owner_index_entries
 from keystead.core.keys.metadata import TOMBSTONE_FORMAT_LEVEL, KeyMetadata
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.keys.states import is_deleted_or_shredded
+from keystead.core.operations.table import UNDELETE_KEY_ACTION
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import StateMismatch
@@ -73,7 +74,7 @@ def _open_current_record(module: SecurityModule, record: KeyRecord, now: int) ->
 def _record_undeletion(module: SecurityModule, metadata: KeyMetadata, now: int) -> str:
     """Write the audit record, and return the ticket with which the caller reports whether it stored the change."""
     claims = CallerClaims(
-        blocks.QUORUM_PRINCIPAL, metadata.account, metadata.region, blocks.UNDELETE_KEY_ACTION, _NO_FRONT_END, {}
+        blocks.QUORUM_PRINCIPAL, metadata.account, metadata.region, UNDELETE_KEY_ACTION, _NO_FRONT_END, {}
     )
     record = blocks.AuditRecord(module.randomness.generate_bytes(_ID_BYTES), 0, (0,), ({},), "")
     block = blocks.RecordBlock(now, (blocks.encode_audited_claims(claims),), (metadata.arn,), (record,))

@@ -93,6 +93,7 @@ def test_the_audit_trail_shows_an_undeletion_that_was_refused_or_withheld(key):
     with pytest.raises(errors.FencedError):
         key.undelete()
     ask_module(key, key.record)
+    key.restart_modules(level=6)
     assert [entry.use.code for entry in read_undeletions(key)] == ["NotStored:FencedError", "MaybeStored:Unconfirmed"]
 
 
