@@ -8,6 +8,7 @@ import pytest
 from msgspec import structs
 
 from keystead.core.domain import succession
+from keystead.core.keys.metadata import convert_to_oldest_format
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.operations import operation
 from keystead.core.ports import Buffer
@@ -80,7 +81,9 @@ def inject_lost_shredding_marks(patch: pytest.MonkeyPatch) -> None:
 
     def forgets(self: RecordRewrapper, resting: WrappedKeyRecord) -> VerifiedKeyRecord:
         key: VerifiedKeyRecord = opened(self, resting)
-        return structs.replace(key, metadata=structs.replace(key.metadata, shredded=0))
+        return structs.replace(
+            key, metadata=convert_to_oldest_format(structs.replace(key.metadata, shredded=0, tombstone=None))
+        )
 
     patch.setattr(RecordRewrapper, "_open_record", forgets)
 

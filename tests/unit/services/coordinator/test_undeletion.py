@@ -16,7 +16,7 @@ from keystead.core.keys.undeletion import require_reversible_deletion
 from keystead.core.protocols.module_session.messages import UndeleteKey
 from tests.simulators.deleted_keys import DirectConnection, OwnedKey, make_undeleter, run
 from tests.simulators.forgery import remove_approvals
-from tests.simulators.modules import ACCOUNT
+from tests.simulators.modules import ACCOUNT, SHREDDABLE_POLICY
 from tests.simulators.shredded_key import request_receipt_signature
 
 PLAINTEXT = "cGF5cm9sbA=="
@@ -283,3 +283,13 @@ def test_a_withheld_key_token_is_not_left_under_the_old_domain_key(key):
     key.delete()
     with pytest.raises(errors.RecordError, match="lacks the key token"):
         ask_module(key, replace(key.record, tokens={2: key.record.tokens[2]}))
+
+
+def test_a_suspended_key_stays_suspended():
+    key = OwnedKey(Policy=SHREDDABLE_POLICY.replace("keystead:ShredKey", "keystead:*"))
+    key.call("Keystead.HandOverKey")
+    suspension = key.opened.metadata.suspended
+    key.delete()
+    key.undelete()
+    assert key.opened.metadata.suspended == suspension
+    assert key.call("EnableKey") == "KMSInvalidStateException"

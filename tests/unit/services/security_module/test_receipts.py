@@ -123,7 +123,7 @@ def test_there_is_no_receipt_for_an_active_key(shredding_scenario: ShreddedKey) 
 @pytest.mark.parametrize(
     "fields",
     [
-        {"shredded": 0},
+        {"shredded": 0, "tombstone": None, "format": 1},
         {"origin": "EXTERNAL", "versions": ()},
         {"multi_region": MultiRegionState(primary=Region("us-west-2"))},
     ],
@@ -147,7 +147,9 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
     story = ShreddedKey().rotate()
     vault = story.domain.hosts[0].module.vault
     ended = decode_metadata(vault.decrypt_metadata(story.record.head))
-    anew = vault.encrypt_metadata(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
+    anew = vault.encrypt_metadata(
+        encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0, tombstone=None, format=1))
+    )
     assert isinstance(story.request_receipt(), ShreddingReceiptResponse)
     FrontEnd(story.domain).announce_written_metadata(anew.head)
     assert isinstance(story.request_receipt(), RecordError)
