@@ -296,4 +296,42 @@ _PERMISSION_MISTAKES = {
     ),
 }
 
-MISTAKES = _PERMISSION_MISTAKES | _SIGNER_MISTAKES | _TOKEN_MISTAKES | _ROLE_MISTAKES | _EVENT_MISTAKES | _KMIP_MISTAKES
+_FULL_STORE = "backup/target/full_store.py"
+_FULL_BACKUPS = "backup/shipping/full_backups.py"
+_FULL_BACKUP_TESTS = "unit/backup/shipping/test_full_backups.py"
+_BACKUP_PROOF_TESTS = "unit/admin/backup/test_proof.py"
+_BACKUP_MISTAKES = {
+    "a backup whose keys do not open is proved": Mistake(
+        "admin/backup/proof.py", "if output.unreadable:", "if False:", _BACKUP_PROOF_TESTS
+    ),
+    "a backup is opened without confinement": Mistake(
+        "bootstrap/backup_proof.py", "        confine_process()\n", "", _BACKUP_PROOF_TESTS
+    ),
+    "a backup's segments expire before it": Mistake(_FULL_STORE, "number < min(needed)", "True", _FULL_BACKUP_TESTS),
+    "a backup is not read back": make_disabled_condition(_FULL_STORE, "not self.is_intact(entry)", _FULL_BACKUP_TESTS),
+    "a backup that failed counts": make_disabled_condition(
+        _FULL_BACKUPS, "entry.proof is Proof.FAILED", _FULL_BACKUP_TESTS
+    ),
+    "a backup on the host permits a drop": Mistake(
+        _FULL_BACKUPS, "is_ordered or not is_on_host", "True", _FULL_BACKUP_TESTS
+    ),
+    "a backup expires on a reverted host": Mistake(
+        _FULL_BACKUPS, " and not shipper.was_rolled_back", "", _FULL_BACKUP_TESTS
+    ),
+    "a backup is deleted by a copy": Mistake(
+        "backup/state/full_files.py", "self.origin.is_same_place(origin)", "True", _FULL_BACKUP_TESTS
+    ),
+    "a backup of a job is displaced by a failed one": make_disabled_condition(
+        "admin/backup/single.py", "entry.proof is Proof.FAILED", "unit/admin/backup/test_writer.py"
+    ),
+}
+
+MISTAKES = (
+    _BACKUP_MISTAKES
+    | _PERMISSION_MISTAKES
+    | _SIGNER_MISTAKES
+    | _TOKEN_MISTAKES
+    | _ROLE_MISTAKES
+    | _EVENT_MISTAKES
+    | _KMIP_MISTAKES
+)

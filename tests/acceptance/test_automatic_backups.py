@@ -189,7 +189,7 @@ def test_a_missing_segment_fails_the_drill_and_the_restore_unless_accepted(lost:
     flip_last_byte(max(lost.target.glob("*/*.segment")))
     assert ".segment is missing, damaged or forged" in fail(ExitStatus.FAILED, *lost.drill())
     assert "--accept-gap" in fail(ExitStatus.REFUSED, *lost.restore(tmp_path / "new"))
-    assert [path.name for path in tmp_path.iterdir()] == ["target"]
+    assert {path.name for path in tmp_path.iterdir()} == {"target", "new.restore-unfinished"}
     assert json.loads(run(*lost.restore(tmp_path / "new"), "--accept-gap", "--json"))["gaps"]
 
 
@@ -335,7 +335,8 @@ def test_a_replaced_key_keeps_its_last_backup_until_a_drill(host: Service, tmp_p
     stale = ("restore", "--from", target, "--recovery-key", old_key, "--dry-run")
     assert "need another recovery key" in fail(ExitStatus.REFUSED, *stale)
 
-    run(*shlex.split(advice.stderr.rpartition("next: keystead")[2]))
+    drill = shlex.split(advice.stderr.rpartition("next: keystead")[2])
+    run(*drill, *re.findall(r"add (--backup) (\w+)", fail(ExitStatus.FAILED, *drill))[0])
     wait_until(lambda: all(file.match("settings-*") for file in last_for_old_key.parent.iterdir()))
     assert foreign.exists()
     assert [one["drilled"] for one in read_report(host.data)["recipients"]] == [True]
@@ -438,14 +439,16 @@ def test_the_job_of_a_test_copy_neither_deletes_nor_outranks_the_backups_of_the_
 
     first = take_backup(host.data)
     run("restore", *source, "--data", copy)
-    with running_keystead(copy):
+    with running_keystead(copy) as service:
         of_copy = take_backup(copy)
         assert sorted(file.name for file in target.iterdir()) == [first, of_copy]
         # So far, nothing tells the copy from a replacement.
         assert json.loads(run("backup", "drill", *source, "--json"))["backup"] == of_copy
+        create_ciphertext(service)
+        take_backup(copy)
         create_ciphertext(host)
         of_original = take_backup(host.data)
-        assert "both went on" in fail(ExitStatus.USAGE, "backup", "drill", *source)
+        assert "went on separately" in fail(ExitStatus.USAGE, "backup", "drill", *source)
         of_copy = take_backup(copy)
     assert sorted(file.name for file in target.iterdir()) == [of_original, of_copy]
     refusal = fail(ExitStatus.USAGE, "restore", *source, "--data", tmp_path / "new")

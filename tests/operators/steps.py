@@ -241,6 +241,7 @@ class History:
         self.work()
 
     def roll_back_key(self) -> None:
+        was_automatic = self.is_automatic
         blob = self.encrypt()
         key = self.keys[blob]
         (row,) = query_repository(self.host.data, "SELECT head, head_hash FROM keys WHERE key_id = ?", key)
@@ -252,7 +253,8 @@ class History:
         assert self.host.try_to_decrypt([blob]) != {blob: READABLE}
         assert self.operator.follow_first_advice()
         self.host.may_have_rolled_back_keys = False
-        assert any(b"repository-accept-loss" in file.read_bytes() for file in self.host.data.glob("auth*/trail-*/*"))
+        trails = self.host.data.glob("auth*/trail-*/*")
+        assert was_automatic or any(b"repository-accept-loss" in file.read_bytes() for file in trails)
 
 
 def _overwrite(file: Path) -> None:

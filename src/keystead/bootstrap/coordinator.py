@@ -37,7 +37,7 @@ from keystead.persistence.engine import (
     wait_for_database_address,
 )
 from keystead.persistence.journal_copy import JournalCopy, build_copy_path
-from keystead.persistence.key_index import KeyIndex
+from keystead.persistence.key_index import INDEX_SUFFIX, KeyIndex
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.measured import MeasuredDatabase
 from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
@@ -158,7 +158,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     is_member = partial(_is_operator_of_domain, configuration, measured_database)
     journal = JournalManager(measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled)
     journal_task = asyncio.create_task(journal.run())
-    key_index = KeyIndex(journal_copy.path.with_suffix(".index"))
+    key_index = KeyIndex(journal_copy.path.with_suffix(INDEX_SUFFIX))
     rollbacks = KeyRollbackMonitor(measured_database, key_index, journal.run_maintenance, is_member, log.log_throttled)
     rollback_task = asyncio.create_task(rollbacks.run())
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log)

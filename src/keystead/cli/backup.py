@@ -25,8 +25,12 @@ FromOption = Annotated[
     typer.Option("--from", metavar="DIRECTORY-OR-URL", help="The target with the encrypted backups, or one such file."),
 ]
 BackupChoiceOption = Annotated[
-    str | None,
-    typer.Option("--backup", metavar="PATH", help="Use only backups whose path in the target begins with this text."),
+    list[str] | None,
+    typer.Option(
+        "--backup",
+        metavar="PATH",
+        help="Use only backups whose path in the target begins with this text. Can be repeated for each region.",
+    ),
 ]
 
 app = typer.Typer(name="backup", help="Back up the whole installation while it is running.")
@@ -145,13 +149,31 @@ def drill(
     as_json: JsonOption = False,
 ) -> None:
     """Restore into a scratch directory and use the keys. Fails on any gap. By default, tests this host's target."""
-    from keystead.admin.backup.restore.from_target import run_drill
-    from keystead.admin.backup.settings.continuous import parse_replay_options
+    from keystead.admin.backup.restore.drill import run_drill
+    from keystead.admin.backup.settings.continuous import parse_optional_target
 
-    if source is None and s3_settings is not None:
-        raise UsageError("--s3-settings applies only to the target after --from", "specify both, or neither")
-    replay = None if source is None else parse_replay_options(source, s3_settings, None)
-    raise typer.Exit(run_drill(data, replay, recovery_key, backup_path, as_json=as_json))
+    replay = parse_optional_target(source, s3_settings)
+    raise typer.Exit(run_drill(data, replay, recovery_key, backup_path or (), as_json=as_json))
+
+
+@app.command()
+def fetch(
+    keys: Annotated[
+        list[str] | None, typer.Argument(help="The IDs or ARNs of the keys.", show_default="all that are blocked")
+    ] = None,
+    *,
+    recovery_key: RecoveryKeyOption,
+    source: FromOption = None,
+    s3_settings: S3SettingsOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Put back keys whose rows were deleted from the database or rolled back. By default, uses this host's target."""
+    from keystead.admin.backup.restore.single_keys import fetch_keys
+    from keystead.admin.backup.settings.continuous import parse_optional_target
+
+    replay = parse_optional_target(source, s3_settings)
+    raise typer.Exit(fetch_keys(data, keys or (), replay, recovery_key, as_json=as_json))
 
 
 @recipient_app.command("add")
@@ -288,15 +310,18 @@ def restore(  # noqa: PLR0913 - one for each option
                 "options are missing or conflict",
                 "use --from with --recovery-key, and with no backup file or --changes-from",
             )
-        from keystead.admin.backup.restore.from_target import RestoreOptions, restore_from_target
+        from keystead.admin.backup.restore.from_target import restore_from_target
+        from keystead.admin.backup.restore.options import RestoreOptions
         from keystead.admin.backup.settings.continuous import parse_replay_options
 
         replay = parse_replay_options(source, s3_settings, until)
-        options = RestoreOptions(source=replay, recovery_key=recovery_key, backup=backup_path, against=against)
-        raise typer.Exit(restore_from_target(options, data, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json))
+        options = RestoreOptions(source=replay, recovery_key=recovery_key, backups=backup_path or ())
+        raise typer.Exit(
+            restore_from_target(options, data, against, accepts_gap=accept_gap, dry_run=dry_run, as_json=as_json)
+        )
     if archive is not None and archive.is_dir():
         raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
-    if archive is None or recovery_key is not None or backup_path is not None or accept_gap:
+    if archive is None or recovery_key is not None or backup_path or accept_gap:
         raise UsageError(
             "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"
         )

@@ -47,6 +47,8 @@ OBJECT_STORE_READER_CREDENTIALS_FILE: Final = OBJECT_STORE_DIRECTORY / "read-onl
 INSTALLATION_FILE: Final = Path("installation.toml")
 _LOCK_FILE: Final = "lock"
 GIT_IGNORE_FILE: Final = ".gitignore"
+LOST_AND_FOUND_DIRECTORY: Final = "lost+found"
+"""The only content of a new file system."""
 _DIRECTORY_MODE: Final = 0o700
 _INITIALIZATION_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists while the first start is in progress. Its last step renames this file to ``INSTALLATION_FILE``."""
@@ -117,6 +119,13 @@ def find_main_data_directory(data: Path) -> Path:
     """Return the main data directory, given either that directory or the subdirectory of an additional region."""
     regions = data.absolute().parent
     return regions.parent if regions.name == str(REGIONS_DIRECTORY) else data
+
+
+def read_region_installations(data: Path) -> dict[Path, Installation]:
+    """Return the settings of a data directory and then of its additional regions; raises OperatorError."""
+    regions = DataDirectory(data).list_additional_regions()
+    directories = [data, *(data / REGIONS_DIRECTORY / region for region in regions)]
+    return {path: found for path in directories if (found := DataDirectory(path).read_installation())}
 
 
 def locate_repository(data: Path) -> str:
@@ -251,7 +260,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises
         ForbiddenError if the directory has other contents, such as keys without an installation record.
         """
-        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE, GIT_IGNORE_FILE}
+        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE, GIT_IGNORE_FILE, LOST_AND_FOUND_DIRECTORY}
         ours = {
             entry
             for entry in names

@@ -1,8 +1,9 @@
-"""Remembers that a restore into a production host's staging directory has not succeeded.
+"""Remembers that a restore has not succeeded.
 
-The ``keystead init`` that follows a restore would otherwise create a new, empty domain that looks healthy.
+The ``keystead up`` or ``keystead init`` that follows would otherwise create a new, empty domain that looks healthy.
 """
 
+import os
 import shlex
 from contextlib import suppress
 from pathlib import Path
@@ -11,34 +12,61 @@ from typing import Final
 from keystead.errors import ForbiddenError
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.safe_paths import write_new_file
 
-_MARKER_FILE: Final = "restore-unfinished"
+MARKER_FILE: Final = "restore-unfinished"
 _STAGING_PATH_PARTS: Final = (production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY).parts[1:]
 """Without the root directory, because ``init --root`` can name another."""
 
 
+def find_work_directory(data: Path) -> Path:
+    """Return the existing directory in which a restore prepares ``data``: a parent, unless it cannot replace it."""
+    if data.is_dir() and (data.is_symlink() or _is_mount_point(data) or not os.access(data.parent, os.W_OK)):
+        return data
+    return next(parent for parent in data.parents if parent.is_dir())
+
+
+def _is_mount_point(directory: Path) -> bool:
+    # A bind mount can be on the device of its parent, so only the kernel's list shows it.
+    name = os.fsencode(directory.resolve()).replace(b"\\", b"\\134").replace(b" ", b"\\040")
+    with suppress(OSError):
+        return name in [line.split()[1] for line in Path("/proc/self/mounts").read_bytes().splitlines()]
+    return directory.is_mount()
+
+
 def mark_restore_begun(data: Path) -> None:
-    """Leave the marker if ``data`` is the staging directory of a host that is not set up yet."""
+    """Leave the marker, unless there is an installation already."""
     data = data.resolve()
-    if data.parts[-len(_STAGING_PATH_PARTS) :] != _STAGING_PATH_PARTS:
-        return
     with suppress(OSError):  # the restore itself reports a directory that it cannot write
-        if not (data.parent / INSTALLATION_FILE).exists():
-            data.parent.mkdir(parents=True, exist_ok=True)
-            data.with_name(_MARKER_FILE).touch(exist_ok=False)  # which follows no symbolic link
+        if (data / INSTALLATION_FILE).exists() or (_is_staging(data) and (data.parent / INSTALLATION_FILE).exists()):
+            return
+        data.parent.mkdir(parents=True, exist_ok=True)
+        beside, inside = _list_markers(data)
+        marker = inside if find_work_directory(data) == data else beside
+        write_new_file(marker, b"")
 
 
 def remove_restore_marker(data: Path) -> None:
-    """Remove the marker of a staging directory, if there is one."""
-    if data.name == production.INSTALL_STAGING_DIRECTORY:
-        data.with_name(_MARKER_FILE).unlink(missing_ok=True)
+    """Remove the marker of a directory, if there is one."""
+    for marker in filter(Path.exists, _list_markers(data.resolve())):
+        marker.unlink()
 
 
-def require_no_unfinished_restore(staging: Path) -> None:
-    """Raise ForbiddenError if the last restore into the staging directory has not succeeded."""
-    marker = staging.with_name(_MARKER_FILE)
-    if marker.exists():
+def require_no_unfinished_restore(data: Path) -> None:
+    """Raise ForbiddenError if the last restore into a directory has not succeeded, and it has no installation."""
+    # Path.exists would raise for a directory that this user may not search, which the caller reports.
+    markers = list(filter(os.path.exists, _list_markers(data.resolve())))
+    if markers and not (data / INSTALLATION_FILE).exists():
         raise ForbiddenError(
-            f"the restore into {staging} did not succeed, so this host would get a new domain without your keys",
-            f"run keystead restore again. To set up an empty host instead, run: rm {shlex.quote(str(marker))}",
+            f"the restore into {data} did not succeed, so this host would get a new domain without your keys",
+            f"run keystead restore again. To set up an empty host instead, run: rm {shlex.join(map(str, markers))}",
         )
+
+
+def _list_markers(data: Path) -> tuple[Path, Path]:
+    name = MARKER_FILE if _is_staging(data) else f"{data.name}.{MARKER_FILE}"
+    return data.parent / name, data / MARKER_FILE
+
+
+def _is_staging(data: Path) -> bool:
+    return data.parts[-len(_STAGING_PATH_PARTS) :] == _STAGING_PATH_PARTS

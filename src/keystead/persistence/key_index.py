@@ -16,6 +16,7 @@ from keystead.identifiers import KeyId
 from keystead.persistence import sqlite
 from keystead.persistence.database import Transaction
 
+INDEX_SUFFIX: Final = ".index"
 _CREATE_TABLES_SQL: Final = """
 CREATE TABLE IF NOT EXISTS records (
     key_id TEXT PRIMARY KEY, fingerprints BLOB NOT NULL, is_reported INTEGER NOT NULL DEFAULT 0
@@ -99,6 +100,23 @@ class KeyIndex:
             raise RepositoryUnavailable(f"cannot create {self.path}: {error.strerror}") from None
         except sqlite3.Error as error:
             raise sqlite.to_unavailable_error(error) from None
+
+
+def read_current_records(
+    path: Path, key_ids: Iterable[KeyId]
+) -> tuple[Checkpoint | None, dict[KeyId, tuple[Fingerprint, ...]]]:
+    """Return the last entry of another process's index, and these keys' records as of that entry.
+
+    Raises RepositoryUnavailable.
+    """
+    if not path.exists():
+        return None, {}
+    with sqlite.open_read_only(path) as connection:
+        connection.execute("BEGIN")
+        progress = connection.execute(_SELECT_PROGRESS).fetchone()
+        rows = {key_id: connection.execute(_SELECT_FINGERPRINTS, (key_id,)).fetchone() for key_id in key_ids}
+    current = {key_id: _split(row[0]) if row else () for key_id, row in rows.items()}
+    return Checkpoint(*progress) if progress else None, current
 
 
 async def _add_entries(entries: Sequence[JournalEntry], transaction: Transaction) -> None:

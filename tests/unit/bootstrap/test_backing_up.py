@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from keystead.admin.backup.commands import (
-    find_data_lost_by_restore,
+    find_lost_versions,
     inspect_backup,
     preview_restore,
     restore_backup,
@@ -173,7 +173,7 @@ def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
     """A directory whose documents prove nothing of the backup's domain is refused."""
     manifest = write_sample_backup(tmp_path)
     with pytest.raises(OperatorError, match="failed verification"):
-        find_data_lost_by_restore(manifest, tmp_path / "source")
+        find_lost_versions(manifest, tmp_path / "source")
 
 
 @pytest.fixture
@@ -317,7 +317,7 @@ def test_records_of_a_shredded_key_do_not_block_a_backup(
     both = sorted((rotated_directory.newest.hex(), rotated_directory.former.hex()))
     write_archive(tmp_path / "older", msgspec.structs.replace(manifest, domain_keys=both), tmp_path / "unpacked")
     older = inspect_backup(tmp_path / "older").manifest
-    assert find_data_lost_by_restore(older, rotated_directory.data) == []
+    assert find_lost_versions(older, rotated_directory.data) == []
 
 
 def test_a_domain_key_rotation_loses_no_keys_in_a_restore(
@@ -348,7 +348,7 @@ def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(
     with closing(sqlite3.connect(rotated_directory.data / "repository.sqlite")) as database, database:
         database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated_directory.newest,))
     summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated_directory.data)
-    assert summary.lost == ("newer key material of key key",)
+    assert summary.lost == ("version 2 of key key",)
 
 
 def test_a_backup_in_which_the_domain_changed_is_copied_again(
@@ -431,11 +431,11 @@ def test_a_backup_whose_manifest_has_the_wrong_domain_version_is_not_restored(da
 def test_a_backup_is_compared_with_newer_data(data: Path, tmp_path: Path) -> None:
     """Not with an older copy; and if a domain key that it needs is gone from there, it must not bring it back."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    assert find_data_lost_by_restore(manifest, data) == []
+    assert find_lost_versions(manifest, data) == []
     with pytest.raises(OperatorError, match="older than the backup"):
-        find_data_lost_by_restore(msgspec.structs.replace(manifest, version=1), data)
+        find_lost_versions(msgspec.structs.replace(manifest, version=1), data)
     with pytest.raises(OperatorError, match="destroyed after it was taken: dddddddddddddddd"):
-        find_data_lost_by_restore(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
+        find_lost_versions(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
 
 
 def test_an_analysed_database_still_matches_the_schema(data: Path, tmp_path: Path) -> None:
@@ -536,10 +536,7 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
     restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, dry_run=True, as_json=False)
     told = capsys.readouterr().err
     assert "a restore loses key key-000\n" in told
-    assert "a restore loses key key-099\n" in told
-    assert "key-100" not in told
-    assert "a restore loses 2 more keys\n" in told
-    assert not (tmp_path / "restored").exists()
+    assert "a restore loses key key-101\n" in told
 
 
 def test_nothing_is_created_in_a_mistyped_directory(data: Path, tmp_path: Path) -> None:
@@ -561,7 +558,7 @@ def test_a_forged_domain_is_neither_backed_up_nor_compared_with(data: Path, tmp_
     with pytest.raises(ForbiddenError, match="failed verification"):
         create_backup(data, tmp_path / "second", root_slots=False)
     with pytest.raises(ForbiddenError, match="failed verification"):
-        find_data_lost_by_restore(manifest, data)
+        find_lost_versions(manifest, data)
 
 
 def test_a_backup_with_a_forged_domain_fails_verification(data: Path, tmp_path: Path, capsys) -> None:

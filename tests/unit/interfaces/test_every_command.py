@@ -195,6 +195,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "backup list": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "backup write": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "backup drill": (("--from", ".", "--recovery-key", "none.key"), ExitStatus.NOT_FOUND),
+    "backup fetch": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup keygen": (("--recovery-key", "key", "--output", "key"), ExitStatus.REFUSED),
     "backup recipient add": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "backup recipient replace": (("--recovery-key", "key", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

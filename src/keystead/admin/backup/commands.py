@@ -1,66 +1,55 @@
 """``keystead backup`` and ``keystead restore``."""
 
-import asyncio
-import sqlite3
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path, PurePosixPath
-from tempfile import TemporaryDirectory
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup import advice
-from keystead.admin.backup.restore.replay import ReplayOptions, ReplayReport, replay_changes
+from keystead.admin.backup.restore import contents
+from keystead.admin.backup.restore.destination import create_data_directory
+from keystead.admin.backup.restore.replay import (
+    MAX_S3_ATTEMPTS,
+    ReplayOptions,
+    ReplayReport,
+    convert_target_errors,
+    read_starting_point,
+    replay_changes,
+)
+from keystead.admin.backup.restore.survey import DirectorySnapshot
 from keystead.backup.full.archive import Manifest, unpack_archive
-from keystead.backup.full.create import copy_repository, create_backup, find_needed_domain_keys, verify_domain
+from keystead.backup.full.create import create_backup, find_needed_domain_keys, verify_domain
 from keystead.backup.full.scratch import create_temporary_directory
 from keystead.backup.state import state_files
-from keystead.core import journal
+from keystead.backup.target.locations import open_target
+from keystead.backup.target.targets import BackupTarget, SegmentStore
+from keystead.core.backup.inventory import Inventory, RestoredKeys, summarize_entry
+from keystead.core.backup.segments import derive_stream_id
 from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
 from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
-from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
+from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import service_names
 from keystead.host.advice import complete_commands
 from keystead.host.data_directory import (
-    DOMAIN_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     REGIONS_DIRECTORY,
     SQLITE_FILE,
     DataDirectory,
-    locate_repository,
 )
-from keystead.host.directory_stamp import write_stamp
-from keystead.host.restore_marker import remove_restore_marker
-from keystead.host.safe_paths import resolve_private_directory, resolve_safely
+from keystead.host.restore_marker import find_work_directory
+from keystead.host.safe_paths import resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_start_command, format_time
-from keystead.persistence.engine import is_postgresql_url, open_database_context
-from keystead.persistence.journal import SqlJournal
-from keystead.persistence.journal_pending import has_journal
-from keystead.persistence.schema import SqlDataFormatLevelRepository
-from keystead.persistence.sqlite import connect_to_read, merge_wal, require_unmodified_schema
 
-_PUBLIC_FILE_MODE: Final = 0o644
-_BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
+BACKUP_NAME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
 """``strftime`` format for the name of a backup that is written to a directory."""
 _BACKUP_NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z"
 _SUFFIX: Final = ".backup"
-_MAX_LISTED_LOST_KEYS: Final = 100
-"""Further lost keys are only counted."""
-_KEYS_MISSING_FROM_BACKUP_SQL: Final = """
-    SELECT 'key ' || key_id FROM main.keys WHERE key_id NOT IN (SELECT key_id FROM backup.keys)
-    UNION
-    SELECT 'newer key material of key ' || key_id FROM main.key_tokens AS token
-    WHERE key_id IN (SELECT key_id FROM backup.keys) AND NOT EXISTS (
-        SELECT 1 FROM backup.key_tokens AS kept WHERE kept.key_id = token.key_id AND kept.version = token.version
-    )
-    ORDER BY 1
-"""
-"""Compares IDs and versions only, because re-encrypting a key under another domain key changes its stored bytes."""
 _NO_ROOT_SLOTS_WARNING = (
     "the backup has no root slots: before you start, copy each module's root-slot files next to its module.sealed, or "
     "if they are lost, use a recovery member: {command}"
@@ -104,6 +93,11 @@ class BackupSummary(msgspec.Struct, frozen=True):
     changes: ReplayReport | None = None
     """What a continuous backup added. ``state`` and ``lost`` then describe the result."""
 
+    @property
+    def restored_manifest(self) -> Manifest:
+        """The manifest with the domain's version after those changes."""
+        return replace(self.manifest, version=self.state.version)
+
 
 def inspect_backup(archive: Path) -> BackupSummary:
     """Verify a whole backup, and return its summary; raises OperatorError."""
@@ -119,7 +113,7 @@ def preview_restore(
     The backup is compared with the directory ``against``: the data directory that it would replace, or a copy of that
     directory. If ``source`` specifies a continuous backup, the changes made since the full backup are applied first.
     """
-    work_directory = next(parent for parent in data.absolute().parents if parent.is_dir())
+    work_directory = find_work_directory(data.absolute())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
         return replay_changes_and_find_losses(copy, summary, against, source)
 
@@ -128,14 +122,52 @@ def replay_changes_and_find_losses(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
-    result = summary.manifest
+    known = []
     if source is not None:
-        changes, state = replay_changes(copy, result, source), verify_domain(copy, result.domain)
-        result = replace(result, version=state.version, domain_keys=find_needed_domain_keys(copy, state))
-        summary = BackupSummary(replace(result, version=summary.manifest.version), state, changes=changes)
-    if against is None:
-        return summary
-    return replace(summary, lost=(*find_data_lost_by_restore(result, against), *_find_lost_keys(copy, against)))
+        directory = _list_stream(copy, source)
+        summary = apply_changes(copy, summary, source, directory)
+        _require_readable_replay(summary, source, directory)
+        known += _read_stream(copy, source, directory)
+    lost = []
+    replaced = []
+    if against is not None:
+        lost += find_lost_versions(summary.restored_manifest, against)
+        regions = DataDirectory(against).list_additional_regions()
+        lost += [f"the region {region}, which has a backup of its own" for region in regions]
+        replaced = contents.read_installation_keys(against)
+    database, *reported = contents.read_database(copy / SQLITE_FILE, summary.manifest.taken)
+    known += reported
+    omissions = RestoredKeys(database, known + replaced[1:]).find_omissions(known + replaced)
+    return replace(summary, lost=(*lost, *omissions.describe(), *omissions.describe_uncertain()))
+
+
+def apply_changes(copy: Path, summary: BackupSummary, source: ReplayOptions, directory: BackupTarget) -> BackupSummary:
+    """Apply the later changes in a stream's directory to an unpacked backup; raises OperatorError."""
+    changes = replay_changes(copy, summary.manifest, source, directory)
+    state = verify_domain(copy, summary.manifest.domain)
+    manifest = replace(summary.manifest, domain_keys=find_needed_domain_keys(copy, state))
+    return BackupSummary(manifest, state, changes=changes)
+
+
+def _list_stream(copy: Path, source: ReplayOptions) -> DirectorySnapshot:
+    stream_id = derive_stream_id(read_starting_point(copy).stream_key)
+    directory = open_target(source.target, source.s3, stream_id, MAX_S3_ATTEMPTS)
+    with convert_target_errors(source), suppress(FileNotFoundError):  # the replay reports a missing directory
+        return DirectorySnapshot(directory, list(directory.list_names("")))
+    return DirectorySnapshot(directory, [])
+
+
+def _require_readable_replay(summary: BackupSummary, source: ReplayOptions, directory: DirectorySnapshot) -> None:
+    """Raise UnreachableError if a read error has ended the replay. This kind of restore does not refuse a gap."""
+    if directory.errors and summary.changes is not None and summary.changes.stopped_by is not None:
+        with convert_target_errors(source):
+            raise directory.errors[max(directory.errors)]
+
+
+def _read_stream(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> list[Inventory]:
+    store = SegmentStore(directory, read_starting_point(copy).stream_key)
+    with convert_target_errors(source):
+        return [summarize_entry(entry) for _, entry in contents.read_segments(store)]
 
 
 def restore_to_directory(
@@ -150,61 +182,16 @@ def restore_to_directory(
         if source is not None:
             return replay_changes_and_find_losses(restored, summary, against, source)
         if against is not None:
-            find_data_lost_by_restore(summary.manifest, against)
+            find_lost_versions(summary.manifest, against)
         return summary
-
-
-@contextmanager
-def create_data_directory(data: Path) -> Iterator[Path]:
-    """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError."""
-    try:
-        if data.exists() and (not data.is_dir() or any(data.iterdir())):
-            raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
-        data.parent.mkdir(parents=True, exist_ok=True)
-        with create_temporary_directory(data.parent) as work:
-            restored = work / "data"
-            restored.mkdir(mode=0o700)
-            yield restored
-            _start_journal_epoch(restored / SQLITE_FILE)
-            for path in (restored / DOMAIN_DIRECTORY).iterdir():
-                path.chmod(_PUBLIC_FILE_MODE)
-            write_stamp(restored)
-            restored.rename(work.parent / data.name)
-        remove_restore_marker(data)
-    except OSError as error:
-        raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
-
-
-def _start_journal_epoch(repository: Path) -> None:
-    """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
-
-    Hosts detect lost changes by comparing the database with their own copies of the journal, but only within one epoch.
-    Without a new epoch, they would report all changes since the backup as lost.
-    """
-
-    async def start() -> None:
-        async with open_database_context(str(repository)) as database:
-            if (
-                await has_journal(database)
-                and await SqlDataFormatLevelRepository(database).read_data_format_level()
-                >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
-            ):
-                await SqlJournal(database).start_epoch(HostClock().now())
-
-    try:
-        asyncio.run(start())
-        merge_wal(repository)
-    except RepositoryUnavailable as error:
-        raise OperatorError(f"cannot write the restored database: {error}", "check the free space") from None
 
 
 @contextmanager
 def _unpack_and_verify(archive: Path, work_directory: Path) -> Iterator[tuple[Path, BackupSummary]]:
     """Unpack and verify a backup in a temporary directory that other users cannot write to."""
-    trusted_parent = resolve_private_directory(work_directory)
     with ExitStack() as stack:
         try:
-            restored = Path(stack.enter_context(TemporaryDirectory(prefix=".keystead-", dir=trusted_parent))) / "data"
+            restored = stack.enter_context(create_temporary_directory(work_directory)) / "data"
             restored.mkdir(mode=0o700)
         except OSError as error:
             raise _build_unpack_error(archive, work_directory, error) from None
@@ -226,8 +213,8 @@ def _build_unpack_error(archive: Path, work_directory: Path, error: OSError) -> 
     )
 
 
-def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
-    """List the data that restoring over the directory would lose; raises OperatorError if the backup is unusable."""
+def find_lost_versions(manifest: Manifest, against: Path) -> list[str]:
+    """List the versions of the domain that only a directory has; raises OperatorError if the backup is unusable."""
     state = verify_domain(against, manifest.domain)
     if state.version < manifest.version:
         raise ForbiddenError(f"{against} is older than the backup", "specify the newest data directory with --against")
@@ -238,14 +225,7 @@ def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
             f"{', '.join(key[:16] for key in dropped)}",
             "use a newer backup: data that is encrypted under these keys must stay unreadable",
         )
-    versions = range(manifest.version + 1, state.version + 1)
-    return [
-        *(f"version {version} of the domain" for version in versions),
-        *(
-            f"the region {region}, which has a backup of its own"
-            for region in DataDirectory(against).list_additional_regions()
-        ),
-    ]
+    return [f"version {version} of the domain" for version in range(manifest.version + 1, state.version + 1)]
 
 
 def verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary:
@@ -259,31 +239,6 @@ def verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary
     if state.version != manifest.version or not set(keys) <= set(manifest.domain_keys):
         raise ForbiddenError("the backup does not match its manifest", "use another backup")
     return BackupSummary(msgspec.structs.replace(manifest, domain_keys=keys), state)
-
-
-def _find_lost_keys(copy: Path, against: Path) -> list[str]:
-    """Return the keys and key material that are in the data directory ``against`` but not in the backup.
-
-    Raises OperatorError.
-    """
-    backup = f"{(copy / SQLITE_FILE).as_uri()}?mode=ro"
-    try:
-        with TemporaryDirectory() as work_directory:
-            repository = against / SQLITE_FILE
-            if is_postgresql_url(locate_repository(against)):
-                repository = Path(work_directory) / SQLITE_FILE
-                copy_repository(against, repository)
-            with closing(connect_to_read(repository)) as connection:
-                require_unmodified_schema(connection)
-                connection.execute("ATTACH ? AS backup", (backup,))
-                rows = connection.execute(_KEYS_MISSING_FROM_BACKUP_SQL)
-                listed = [loss for (loss,) in rows.fetchmany(_MAX_LISTED_LOST_KEYS)]
-                more = sum(1 for _ in rows)
-    except (sqlite3.Error, RepositoryUnavailable) as error:
-        raise OperatorError(
-            f"cannot read the keys in {against}: {error}", "omit --against, or specify a complete copy of the directory"
-        ) from None
-    return [*listed, f"{more} more keys"] if more else listed
 
 
 def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bool, as_json: bool) -> int:
@@ -338,7 +293,9 @@ def list_backup_files(directory: Path, suffix: str) -> list[Path]:
 
 def delete_old_backups(directory: Path, suffix: str, keep: int | None) -> None:
     """Delete all but the ``keep`` newest backups with this suffix."""
-    for old in list_backup_files(directory, suffix)[:-keep] if keep is not None else ():
+    if keep is None:
+        return
+    for old in list_backup_files(directory, suffix)[:-keep]:
         old.unlink()
         print_message(f"deleted: {old}")
 
@@ -351,9 +308,9 @@ def choose_backup_file(directory: Path, suffix: str) -> Path:
     moment = datetime.fromtimestamp(HostClock().now() / 1000, UTC)
     for earlier in list_backup_files(directory, ".*"):
         with suppress(ValueError, OverflowError):
-            named = datetime.strptime(earlier.name.partition(".")[0], _BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
+            named = datetime.strptime(earlier.name.partition(".")[0], BACKUP_NAME_FORMAT).replace(tzinfo=UTC)
             moment = max(moment, named + timedelta(seconds=1))
-    return directory / (moment.strftime(_BACKUP_NAME_FORMAT) + suffix)
+    return directory / (moment.strftime(BACKUP_NAME_FORMAT) + suffix)
 
 
 def verify_backup(archive: Path, *, as_json: bool) -> int:

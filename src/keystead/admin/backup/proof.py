@@ -1,7 +1,7 @@
 """Tests an unpacked backup with nothing but its own content (``spec/encrypted-backups.md``, section 4)."""
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -15,6 +15,7 @@ from keystead.bootstrap import backup_proof
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor import children
 from keystead.core.backup.catalog import Proof
+from keystead.core.backup.inventory import WHOLE_KEY, Material
 from keystead.core.keys.record import KeyRecord
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import service_names
@@ -40,6 +41,9 @@ class ProofResult(msgspec.Struct, frozen=True):
     external_keys: int = 0
     closed: ClosedKeys | None = None
     """None if no key was opened."""
+    unreadable: Sequence[str] = ()
+    destroyed: Sequence[Material] | None = None
+    """The material whose destruction the keys' metadata records; None if no key was opened."""
 
 
 def prove_backup(directory: Path, domain: str) -> ProofResult:
@@ -57,11 +61,13 @@ def prove_backup(directory: Path, domain: str) -> ProofResult:
         return ProofResult(Proof.FAILED, f"its keys cannot be read: {error}")
     if output.problem:
         return ProofResult(Proof.FAILED, output.problem)
+    proof, problem = Proof.PROVED, ""
     if output.unreadable:
         named = ", ".join(output.unreadable[:_MAX_NAMED_KEYS])
         problem = f"{len(output.unreadable)} of its keys do not open, such as {named}"
-        return ProofResult(Proof.FAILED, problem, output.opened, output.external, output.closed)
-    return ProofResult(Proof.PROVED, "", output.opened, output.external, output.closed)
+        proof = Proof.FAILED
+    destroyed = [*output.removed, *((key_id, WHOLE_KEY) for key_id in output.closed.shredded)]
+    return ProofResult(proof, problem, output.opened, output.external, output.closed, output.unreadable, destroyed)
 
 
 def _find_damaged_secret(directory: Path) -> str:
@@ -70,7 +76,7 @@ def _find_damaged_secret(directory: Path) -> str:
         disk = HostDisk(directory / service)
         file_name = sealed_file.format_sealed_file_name(name)
         if disk.read(file_name) is None:
-            if name == shared_store.IDENTITY_STORE_NAME:
+            if name == shared_store.IDENTITY_STORE_NAME and not _is_additional_region(directory):
                 return "it has no identity store"
             continue
         try:
@@ -84,6 +90,12 @@ def _find_damaged_secret(directory: Path) -> str:
             except OperatorError:
                 return f"{path.relative_to(directory)} is damaged"
     return ""
+
+
+def _is_additional_region(directory: Path) -> bool:
+    """Whether a backup has modules of its own, but none of the services that all regions of a host share."""
+    shared = (service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE)
+    return any(directory.glob("module-*")) and not any((directory / service).exists() for service in shared)
 
 
 def _read_module_files(directory: Path) -> dict[str, bytes]:

@@ -2,7 +2,6 @@
 
 import os
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -10,6 +9,7 @@ from keystead.admin.backup import advice, commands, writer
 from keystead.admin.backup.settings import setup
 from keystead.admin.backup.status import automatic_status
 from keystead.backup.full import create, recovery_keys
+from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
 from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state.continuous_files import read_journal_checkpoint
 from keystead.backup.state.full_files import CIPHERTEXT_SUFFIX
@@ -19,8 +19,6 @@ from keystead.host.open_directories import move_file_into_directory, open_direct
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_time
 from keystead.primitives.process_hardening import disable_memory_dumps
-
-_DOMAIN_PREFIX_CHARACTERS: Final = 8
 
 
 def write_keys_file(recovery_files: list[Path], output: Path, *, as_json: bool) -> int:
@@ -61,7 +59,7 @@ def take_encrypted_backup(
         suffix = _format_own_suffix(installation.domain, read_journal_checkpoint(copy.directory).epoch)
         target = commands.choose_backup_file(directory.absolute(), suffix)
         manifest = create.build_manifest(copy.directory, state, taken, root_slots=root_slots)
-        entry, _, file = writer.encrypt_and_prove(copy, manifest, installation, keys, target.name, None)
+        entry, _, file = writer.encrypt_and_prove(copy, manifest, data, keys, target.name, None)
         move_file_into_directory(directory_fd, file, target.name)
         os.fsync(directory_fd)
     if entry.proof is Proof.FAILED:
@@ -82,7 +80,7 @@ def take_encrypted_backup(
 
 def _format_own_suffix(domain: str, epoch: int) -> str:
     """Return the end of this installation's file names. Each restore starts an epoch, so a test copy has another."""
-    return f".{domain[:_DOMAIN_PREFIX_CHARACTERS]}-{epoch}{CIPHERTEXT_SUFFIX}"
+    return f".{domain[:DOMAIN_PREFIX_CHARACTERS]}-{epoch}{CIPHERTEXT_SUFFIX}"
 
 
 def _warn_about_other_backups(directory: Path, suffix: str) -> None:

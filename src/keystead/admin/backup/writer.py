@@ -28,10 +28,16 @@ from keystead.core.domain.state import DomainState
 from keystead.errors import KeysteadError, NotFoundError, OperatorError
 from keystead.host import open_directories, service_names
 from keystead.host.advice import format_command
-from keystead.host.data_directory import DOMAIN_DIRECTORY, Installation
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    Installation,
+    find_main_data_directory,
+    read_region_installations,
+)
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, convert_os_error, print_message
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _PIECE_BYTES: Final = 1024 * 1024
@@ -56,7 +62,7 @@ def includes_root_secrets(keys: WriterKeys, state: DomainState) -> bool:
 def encrypt_and_prove(
     copy: Scratch,
     manifest: archive.Manifest,
-    installation: Installation,
+    data: Path,
     keys: WriterKeys,
     name: str,
     start: state_files.RestoreStartingPoint | None,
@@ -67,11 +73,12 @@ def encrypt_and_prove(
         taken=manifest.taken,
         domain=manifest.domain,
         domain_version=manifest.version,
-        region=installation.region,
+        region=create.require_installation(data).region,
         manifest_digest=encrypted_file.hash_manifest(manifest),
         checkpoint=continuous_files.read_journal_checkpoint(copy.directory),
         start=start,
         predecessors=read_predecessors(copy.directory),
+        regions=_list_regions(data),
     )
     opened = encrypted_file.build_header(description, keys.recipients)
     file = copy.database.with_suffix(full_files.CIPHERTEXT_SUFFIX)
@@ -97,6 +104,13 @@ def encrypt_and_prove(
         problem=result.problem,
     )
     return WrittenBackup(entry, result, file)
+
+
+def _list_regions(data: Path) -> dict[str, str]:
+    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < encrypted_file.MIN_FORMAT_LEVEL_FOR_REGIONS:
+        return {}
+    installations = read_region_installations(find_main_data_directory(data)).values()
+    return {installation.region: installation.domain for installation in installations}
 
 
 def serve_requests(data: Path) -> int:
@@ -168,7 +182,7 @@ def _write_backup(
         manifest = create.build_manifest(copy.directory, state, request.taken, root_slots=root_secrets)
         manifest = msgspec.structs.replace(manifest, id=backup_id)
         record = continuous_files.build_full_backup_record(copy.directory, request.start, request.taken, state)
-        written = encrypt_and_prove(copy, manifest, installation, keys, request.name, request.start)
+        written = encrypt_and_prove(copy, manifest, data, keys, request.name, request.start)
         owner = os.fstat(directory_fd)
         if owner.st_uid != os.geteuid():
             os.chown(written.file, owner.st_uid, owner.st_gid)

@@ -73,6 +73,7 @@ def initialize_host(
         production_host.check_certificates_readable(options)
         if (installation := incoming.read_installation()) is None:
             require_no_unfinished_restore(incoming.path)
+            require_no_unfinished_restore(options.state_directory)
             production_host.check_database(options)
             production_host.prepare_staging_directory(incoming, options)
             _create_domain(incoming, options, operators)

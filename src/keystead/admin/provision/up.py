@@ -21,6 +21,7 @@ from keystead.host.config.service_table import HostSettings, TlsServerSettings, 
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
     DEFAULT_REGION,
+    REGIONS_DIRECTORY,
     DataDirectory,
     check_account_and_regions,
     list_region_directories,
@@ -28,6 +29,7 @@ from keystead.host.data_directory import (
 from keystead.host.endpoint import warn_of_unreadable_ca_bundle
 from keystead.host.listener import bind_listener, choose_public_host_name, require_tls_unless_loopback
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
+from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.small_files import read_certificate_file
 from keystead.persistence.engine import format_display_name, is_postgresql_url
 
@@ -70,6 +72,8 @@ def run_all_services(options: UpOptions) -> int:
     require_tls_unless_loopback(options.host, tls=options.tls_cert is not None)
     directory = DataDirectory(options.data.resolve())
     endpoint.reject_production_data_directory(directory.path)
+    for path in (directory.path, *(directory.path / REGIONS_DIRECTORY / region for region in options.regions)):
+        require_no_unfinished_restore(path)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):
         terminal.print_message(problem)

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup.advice import format_backup_command
+from keystead.admin.backup.advice import format_backup_command, suggest_fetching_keys
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.admin.status.next_steps import Problem
@@ -59,9 +59,10 @@ class LossReport(msgspec.Struct, frozen=True):
 def _describe_rolled_back_keys(keys: Sequence[KeyId], data: Path) -> Problem:
     others = f" and {len(keys) - 1} more" if keys[1:] else ""
     subject, pronoun = ("These keys", "their") if others else ("This key", "its")
+    repair = suggest_fetching_keys(data)
     return Problem(
         f"the rows of key {keys[0]}{others} were rolled back or deleted. {subject} cannot be used",
-        f"put {pronoun} newest rows back, or give up {pronoun} later changes with "
+        f"{repair}, or give up {pronoun} later changes with "
         f"{format_command('repository', 'accept-loss', data=data)}; see {LOST_CHANGES_DOCS_PATH}",
     )
 

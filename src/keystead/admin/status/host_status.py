@@ -178,7 +178,7 @@ async def _collect_status(data: Path) -> StatusReport:
     disconnected_hosts = [host.name for host in hosts if not host.connected]
     running = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
     unit_problems, unwatched = await service_checks.check_systemd_services() if components or domain else ([], [])
-    continuous_backup = await _read_continuous_backup_status()
+    continuous_backup = await read_continuous_backup_status()
     automatic, automatic_problems, automatic_warnings = automatic_status.check_automatic_backups(
         Path.cwd(), continuous_backup
     )
@@ -332,7 +332,8 @@ async def _query_database_servers(
     return database_servers.list_servers(agent), list(database_servers.find_problems(agent, emergency_mode_until))
 
 
-async def _read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
+async def read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
+    """Ask the coordinator of the working directory about its continuous backup."""
     reports = await read_reports_from_processes(
         UnixNetwork(), {service_names.COORDINATOR_SERVICE: _find_monitoring_address(service_names.COORDINATOR_SERVICE)}
     )

@@ -34,6 +34,7 @@ from keystead.host.config import production, schema
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     LOG_DIRECTORY,
+    LOST_AND_FOUND_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     RECOVERY_COPY_DIRECTORY,
     REGIONS_DIRECTORY,
@@ -73,6 +74,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         "lock",
         "lost+found",
         ".gitignore",
+        LOST_AND_FOUND_DIRECTORY,
         WRITER_DIRECTORY.name,
     }
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}

@@ -25,10 +25,13 @@ from keystead.primitives.randomness import SystemRandomness
 _DESCRIPTION_STANZA: Final = ("keystead-backup",)
 _TAG_STANZA: Final = ("keystead-tag",)
 _PREDECESSORS_STANZA: Final = ("keystead-follows",)
+_DOMAIN_STANZA: Final = ("keystead-domain",)
+DOMAIN_PREFIX_CHARACTERS: Final = 8
+MIN_FORMAT_LEVEL_FOR_REGIONS: Final = 6
 _LABEL: Final = DomainSeparationLabel.BACKUP_DESCRIPTION
 
 
-class Description(msgspec.Struct, frozen=True, kw_only=True):
+class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The facts by which a restore chooses a backup, without reading all of it."""
 
     name: str
@@ -42,6 +45,16 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     """None if no continuous backup follows this one."""
     predecessors: dict[str, int] = {}
     """The last segment of each other stream, as of when this host was restored or copied, or left it."""
+    regions: dict[str, str] = {}
+    """The domain of each region of the host, beginning with the first region; empty below format level 6."""
+
+
+class Claims(NamedTuple):
+    """What a header says in the clear. Anyone who can delete the file can also forge this."""
+
+    predecessors: dict[str, int]
+    domain_prefix: str
+    """Empty below format level 6."""
 
 
 class OpenedHeader(NamedTuple):
@@ -77,6 +90,8 @@ def build_header(description: Description, recipients: Sequence[Recipient]) -> O
         ),
         age.Stanza(_PREDECESSORS_STANZA, msgspec.json.encode(description.predecessors)),
     ]
+    if description.regions:
+        stanzas.append(age.Stanza(_DOMAIN_STANZA, description.domain[:DOMAIN_PREFIX_CHARACTERS].encode()))
     return OpenedHeader(description, age.build_header(file_key, stanzas), file_key)
 
 
@@ -93,15 +108,13 @@ def write_file(path: Path, opened: OpenedHeader, plaintext: Iterable[bytes]) -> 
     return digest.hexdigest()
 
 
-def read_claimed_predecessors(start: bytes) -> dict[str, int] | None:
-    """Return the predecessors that a header names in the clear; None if it is damaged.
-
-    Anyone can forge them, so use them only to refuse.
-    """
-    with suppress(FormatError, msgspec.DecodeError):
+def read_claims(start: bytes) -> Claims | None:
+    """Return what a header says without a recovery key; None if it is damaged."""
+    with suppress(FormatError, msgspec.DecodeError, UnicodeDecodeError):
         stanzas = age.parse_header(start).stanzas
         content = b"".join(body for arguments, body in stanzas if arguments == _PREDECESSORS_STANZA)
-        return msgspec.json.decode(content, type=dict[str, int])
+        domain = b"".join(body for arguments, body in stanzas if arguments == _DOMAIN_STANZA)
+        return Claims(msgspec.json.decode(content, type=dict[str, int]), domain.decode())
     return None
 
 

@@ -4,10 +4,11 @@ import fcntl
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 from typing import Final, NamedTuple
@@ -18,7 +19,9 @@ from keystead.host.safe_paths import resolve_private_directory
 
 SHARED_MEMORY_DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only unpredictable names are created there
 MEMORY_DIRECTORY_VARIABLE: Final = "KEYSTEAD_MEMORY_DIRECTORY"
-_PREFIX: Final = ".keystead-scratch-"
+SCRATCH_PREFIX: Final = ".keystead-scratch-"
+STOP_SIGNALS: Final = (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM)
+_REMOVAL_SCRIPT: Final = 'read -r _; rm -rf -- "$0"'
 
 
 class Scratch(NamedTuple):
@@ -31,9 +34,14 @@ class Scratch(NamedTuple):
 
 
 @contextmanager
-def create_scratch(disk_directory: Path | None = None) -> Iterator[Scratch]:
-    """Yield a place that is removed afterwards, even after SIGTERM; raises OperatorError, OSError."""
+def create_scratch(disk_directory: Path | None = None, *, needs_memory: bool = True) -> Iterator[Scratch]:
+    """Yield a place that is removed afterwards, even after a signal; raises OperatorError, OSError.
+
+    Without ``needs_memory``, the secrets go to ``disk_directory`` on a system that has no place for them in memory.
+    """
     memory_directory = Path(os.environ.get(MEMORY_DIRECTORY_VARIABLE, SHARED_MEMORY_DIRECTORY))
+    if disk_directory is not None and not needs_memory and not os.access(memory_directory, os.W_OK):
+        memory_directory = disk_directory
     if not os.access(memory_directory, os.W_OK):
         raise OperatorError(
             f"cannot write to {memory_directory}, which keeps the secrets of a backup off the disk",
@@ -51,13 +59,34 @@ def create_scratch(disk_directory: Path | None = None) -> Iterator[Scratch]:
 def create_temporary_directory(parent: Path) -> Iterator[Path]:
     """Yield a private directory in ``parent``, and remove those that killed processes have left there."""
     parent = resolve_private_directory(parent)
-    for leftover in parent.glob(f"{_PREFIX}*"):
+    for leftover in parent.glob(f"{SCRATCH_PREFIX}*"):
         # An empty directory may be so new that its owner has not locked it yet.
         with suppress(OSError), _lock(leftover):
             if leftover.lstat().st_uid == os.geteuid() and any(leftover.iterdir()):
                 shutil.rmtree(leftover)
-    with _exit_on_sigterm(), TemporaryDirectory(prefix=_PREFIX, dir=parent) as name, _lock(Path(name), wait=True):
+    with (
+        _exit_on_signals(),
+        TemporaryDirectory(prefix=SCRATCH_PREFIX, dir=parent) as name,
+        _lock(Path(name), wait=True),
+        _remove_after_kill(name),
+    ):
         yield Path(name)
+
+
+@contextmanager
+def _remove_after_kill(directory: str) -> Iterator[None]:
+    """Have another process remove the directory when its input ends, which it also does if this one gets SIGKILL."""
+    with ExitStack() as stack:
+        with suppress(OSError):  # without a shell, the next command removes it
+            remover = subprocess.Popen(  # noqa: S603 - a fixed script
+                ["/bin/sh", "-c", _REMOVAL_SCRIPT, directory],
+                stdin=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env={"PATH": os.defpath},
+                start_new_session=True,
+            )
+            stack.enter_context(remover)
+        yield
 
 
 @contextmanager
@@ -71,12 +100,13 @@ def _lock(directory: Path, *, wait: bool = False) -> Iterator[None]:
 
 
 @contextmanager
-def _exit_on_sigterm() -> Iterator[None]:
+def _exit_on_signals() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    previous = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    try:
+    with ExitStack() as stack:
+        for stop in STOP_SIGNALS:
+            if signal.getsignal(stop) is not signal.SIG_IGN:  # as under nohup
+                previous = signal.signal(stop, lambda number, _: sys.exit(128 + number))
+                stack.callback(signal.signal, stop, previous)
         yield
-    finally:
-        signal.signal(signal.SIGTERM, previous)

@@ -49,6 +49,8 @@ class ProofOutput(msgspec.Struct):
     external: int = 0
     """The number of keys whose material is in a hardware security module or an external key store."""
     unreadable: list[str] = []
+    removed: list[tuple[str, int]] = []
+    """The key versions whose material was deleted or has expired."""
     closed: ClosedKeys = msgspec.field(default_factory=ClosedKeys)
 
 
@@ -123,6 +125,7 @@ def _open_key(vault: DomainVault, key_id: str, record: KeyRecord, output: ProofO
         if any(_can_open_version(vault, key, version) for version in record.tokens):
             output.closed.recoverable.append(key_id)
         return
+    output.removed += [(key_id, version.number) for version in metadata.all_versions if not version.has_material]
     key = vault.open_record(record)
     if metadata.store is not None:
         output.external += 1

@@ -9,7 +9,7 @@ import asyncio
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -23,9 +23,8 @@ from keystead.backup.full.archive import Manifest
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_state_file
 from keystead.backup.state.state_files import RestoreStartingPoint, S3Settings
-from keystead.backup.target.locations import open_segment_store, open_target
 from keystead.backup.target.notices import read_latest_notice
-from keystead.backup.target.targets import SegmentStore, StoredSegment, format_segment_name
+from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, format_segment_name
 from keystead.core import journal
 from keystead.core.backup.notices import derive_notice_key
 from keystead.core.backup.segments import (
@@ -98,29 +97,40 @@ class _SegmentsToReplay(NamedTuple):
     is_newest: bool
 
 
-def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -> ReplayReport:
-    """Update the unpacked full backup in ``directory`` with the changes made since it was taken.
-
-    Raises OperatorError.
-    """
+def read_starting_point(directory: Path) -> RestoreStartingPoint:
+    """Return where the changes after an unpacked full backup begin; raises OperatorError."""
     start = read_state_file(directory, state_files.REPLAY_START_POSITION_FILE, RestoreStartingPoint)
     if start is None:
         raise ForbiddenError(
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
         )
+    return start
+
+
+def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions, stream: BackupTarget) -> ReplayReport:
+    """Update the unpacked full backup in ``directory`` with the later changes in its stream; raises OperatorError."""
+    start = read_starting_point(directory)
     if source.until is not None and source.until < manifest.taken:
         raise UsageError(
             f"the backup was taken at {format_time(manifest.taken)}, which is later than --until",
             "use an earlier backup",
         )
-    store = open_segment_store(source.target, source.s3, start.stream_key, MAX_S3_ATTEMPTS)
-    try:
+    store = SegmentStore(stream, start.stream_key)
+    with convert_target_errors(source):
         numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_backup_segments(directory, manifest, store, numbers, start.segment, source.until))
         if report.stopped_by is None and (source.until is None or report.keys_until < source.until):
-            report = msgspec.structs.replace(report, stopped_by=_describe_end(start.stream_key, source))
+            report = msgspec.structs.replace(report, stopped_by=_describe_end(start.stream_key, stream))
         sqlite.merge_wal(directory / SQLITE_FILE)
         record_predecessors(directory, {derive_stream_id(start.stream_key): max(numbers, default=start.segment.number)})
+    return report
+
+
+@contextmanager
+def convert_target_errors(source: ReplayOptions) -> Iterator[None]:
+    """Convert the errors of a replay to OperatorError."""
+    try:
+        yield
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(
             f"cannot apply the changes in {source.target}: {error}",
@@ -128,12 +138,10 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
         ) from None
     except RepositoryUnavailable as error:
         raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
-    return report
 
 
-def _describe_end(stream_key: bytes, source: ReplayOptions) -> str | None:
+def _describe_end(stream_key: bytes, directory: BackupTarget) -> str | None:
     """Return where the host's later changes are, if it has left this stream or target."""
-    directory = open_target(source.target, source.s3, derive_stream_id(stream_key), MAX_S3_ATTEMPTS)
     notice = read_latest_notice(directory, derive_notice_key(stream_key))
     if notice is None or notice.end is None:
         return None

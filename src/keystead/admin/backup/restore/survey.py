@@ -1,10 +1,10 @@
-"""Finds the authentic backups in a target, and the host whose backups reach furthest."""
+"""Lists the backups in a target, and sorts them into those that a recovery key opens and the others."""
 
 import re
-from collections.abc import Callable, Iterator
-from functools import cache, partial
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -14,33 +14,71 @@ from keystead.backup.full import encrypted_file
 from keystead.backup.full.encrypted_file import Description, OpenedHeader
 from keystead.backup.state import full_files
 from keystead.backup.target.locations import open_target
-from keystead.backup.target.notices import read_latest_notice
-from keystead.backup.target.targets import (
-    BackupTarget,
-    SegmentStore,
-    StoredSegment,
-    parse_segment_number,
-)
-from keystead.core.backup.notices import derive_notice_key
+from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
-from keystead.errors import Refusal
+from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError
 from keystead.primitives import age
 
 _STREAM_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
+_AFTER_ALL_NAMES: Final = "~"
+
+
+class DirectorySnapshot:
+    """A directory of a target as it was listed once, so that a running host does not change it during a restore.
+
+    A file that cannot be read, such as one in an archive storage class, counts as missing.
+    """
+
+    def __init__(self, directory: BackupTarget, names: list[str]) -> None:
+        self._directory = directory
+        self.names = sorted(names)
+        self.errors: dict[str, OSError | PeerUnavailable] = {}
+
+    def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - the other methods of a BackupTarget
+        return getattr(self._directory, name)
+
+    def list_names(self, after: str) -> list[str]:
+        """Return the names that sort after the given one."""
+        return [name for name in self.names if name > after]
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """Return the start of a file; None if it is unavailable. Raises OSError or PeerUnavailable like ``skip``."""
+        try:
+            return None if name in self.errors else self._directory.read(name, max_bytes)
+        except (OSError, PeerUnavailable) as error:
+            self.skip(name, error)
+            return None
+
+    def skip(self, name: str, error: OSError | PeerUnavailable) -> None:
+        """Record that one file cannot be read; raises OSError or PeerUnavailable if the whole target is down."""
+        self._directory.list_names(_AFTER_ALL_NAMES)
+        self.errors[name] = error
+
+    @property
+    def last_number(self) -> int:
+        """The highest number of any file that is named like a segment, even a damaged one."""
+        return max(filter(None, map(parse_segment_number, self.names)), default=0)
 
 
 class FoundBackup(msgspec.Struct, frozen=True):
     """A file with an authentic header."""
 
-    directory: BackupTarget
-    stream_id: str
-    file_name: str
+    directory: DirectorySnapshot
+    path: str
+    """Inside the target."""
     opened: OpenedHeader
 
     @property
-    def path(self) -> str:
-        """The file's path inside the target."""
-        return f"{self.stream_id}/{self.file_name}".lstrip("/")
+    def description(self) -> Description:
+        """The authentic facts about the backup."""
+        return self.opened.description
+
+    @property
+    def number(self) -> int:
+        """Its place in its stream: the segment before it, or for a job the digits of the time in its name."""
+        if self.description.start is not None:
+            return self.description.start.segment.number
+        return int("".join(filter(str.isdigit, self.description.name.partition(".")[0])) or 0)
 
 
 class Stream(msgspec.Struct, frozen=True):
@@ -49,133 +87,157 @@ class Stream(msgspec.Struct, frozen=True):
     id: str
     backups: list[FoundBackup]
     """Newest first."""
-    last_segment: StoredSegment | None
-    is_continued: bool
-    """Whether the host says that it has switched to another stream."""
-    last_number: int = 0
-    """The highest number of any file that is named like a segment, even a damaged one."""
+    directory: DirectorySnapshot | None = None
+    """None if no segments follow the backups."""
+    last_segment: StoredSegment | None = None
+
+    @property
+    def newest(self) -> Description:
+        """The description of the last full backup."""
+        return self.backups[0].description
 
     @property
     def path(self) -> str:
         """The value of ``--backup`` that chooses this stream."""
-        return self.id or self.backups[0].path
-
-    def has_continued_beside(self, successor: "Stream") -> bool:
-        """Whether this host went on after the other one was restored or copied from it."""
-        if not self.id:
-            return _has_job_continued(self.backups[0].opened.description, successor.backups[-1].opened.description)
-        known = successor.backups[0].opened.description.predecessors.get(self.id)
-        return known is not None and self.last_segment is not None and self.last_segment.link.number > known
+        return self.id if self.backups[0].path.startswith(self.id) else self.backups[0].path
 
     @property
-    def rank(self) -> tuple[int, ...]:
-        """A value that is greater for a stream that reaches further. The clock only decides between equal ones."""
-        newest = self.backups[0].opened.description
-        reached = (newest.checkpoint.epoch, newest.checkpoint.position, newest.domain_version, 0)
-        time = newest.taken
-        if self.last_segment is not None:
-            segment = self.last_segment.segment
-            position = (segment.checkpoint.epoch, segment.checkpoint.position)
-            reached = max(reached, (*position, segment.domain_version, sum(segment.generations.values())))
-            time = segment.time
-        return (*reached, not self.is_continued, time)
+    def last_number(self) -> int:
+        """How far the stream is known to have got."""
+        return max(self.backups[0].number, 0 if self.directory is None else self.directory.last_number)
+
+    @property
+    def epoch(self) -> int:
+        """The last epoch of the journal that the host was in."""
+        epochs = [] if self.last_segment is None else [self.last_segment.segment.checkpoint.epoch]
+        return max([self.newest.checkpoint.epoch, *epochs])
+
+    @property
+    def end_time(self) -> int:
+        """When the host last wrote, by its own clock."""
+        return self.newest.taken if self.last_segment is None else self.last_segment.segment.time
 
 
-def _has_job_continued(last: Description, first_of_successor: Description) -> bool:
-    """Whether a job took a backup after a later epoch began, which is the time of a restore, or wrote to its target."""
-    epoch = first_of_successor.checkpoint.epoch
-    is_written_later = first_of_successor.start is None and last.name > first_of_successor.name
-    return last.checkpoint.epoch < epoch and (is_written_later or last.taken > epoch)
+class ClosedDirectory(msgspec.Struct):
+    """A host's directory in which the recovery key opens no backup. Nothing about it is authentic."""
+
+    last_number: int | None
+    """None if the directory cannot be listed."""
+    reason: str
+    domains: set[str] = set()
+    """The prefixes of the domain IDs that its backups name."""
+    predecessors: dict[str, int] = {}
 
 
 class Survey(msgspec.Struct, frozen=True):
     """The backups in a target, as one recovery key sees them."""
 
-    streams: list[Stream]
-    """The one that reaches furthest is first."""
-    rejected: dict[str, str]
+    streams: list[Stream] = []
+    rejected: dict[str, str] = {}
     """Why each other file that is named like a backup cannot be used, by path."""
-    predecessors: dict[str, dict[str, int]]
-    """The streams that each directory claims to follow, whether or not the key opens it. This is not authentic."""
-    last_numbers: dict[str, int]
-    """The highest number of any file in each directory that is named like a segment."""
-    orphans: list[str]
-    """The directories that have segments, but no full backup that says whose they are."""
+    closed: dict[str, ClosedDirectory] = {}
 
-    def find_followers(self, stream_id: str, last_number: int = 0) -> list[str]:
-        """Return the directories of hosts that took over from a stream at this segment or later."""
-        return [name for name, known in self.predecessors.items() if known.get(stream_id, -1) >= last_number]
-
-    def find_unreadable_successors(self, stream: Stream) -> list[str]:
-        """Return the directories that the key does not open, and that may have later changes than this stream."""
-        reached = 0 if stream.last_segment is None else stream.last_segment.link.number
-        known = stream.backups[0].opened.description.predecessors
-        resumed = [name for name, number in known.items() if self.last_numbers.get(name, 0) > number]
-        return sorted({*self.find_followers(stream.id, reached), *resumed} - {opened.id for opened in self.streams})
+    def find_followers(self, stream_id: str) -> dict[str, int]:
+        """Return the last segment of each directory that names a stream as its predecessor."""
+        followers = {found.id: found.last_number for found in self.streams if stream_id in found.newest.predecessors}
+        for name, directory in self.closed.items():
+            if stream_id in directory.predecessors:
+                followers[name] = directory.last_number or 0
+        return followers
 
 
 def survey_target(source: ReplayOptions, identity: age.Identity) -> Survey:
     """Read the header of every backup in a target, or of one file; raises OperatorError, OSError, PeerUnavailable."""
-    is_file = source.s3 is None and Path(source.target).is_file()
-    root = str(Path(source.target).resolve().parent) if is_file else source.target
-    open_directory = cache(partial(open_target, root, source.s3, max_s3_attempts=MAX_S3_ATTEMPTS))
-    files = [("", Path(source.target).resolve().name)] if is_file else _list_files(open_directory)
-    found: dict[tuple[str, str, int], list[FoundBackup]] = {}
-    rejected = {}
-    predecessors: dict[str, dict[str, int]] = {}
-    for stream_id, name in show_progress(files, "found {} backups".format):
-        directory = open_directory(stream_id)
-        header = directory.read(name, age.MAX_HEADER_BYTES) or b""
-        if stream_id and (claimed := encrypted_file.read_claimed_predecessors(header)) is not None:
-            predecessors.setdefault(stream_id, {}).update(claimed)
-        try:
-            opened = encrypted_file.open_header(header, identity)
-        except Refusal as refusal:
-            rejected[f"{stream_id}/{name}".lstrip("/")] = str(refusal)
+    survey = Survey()
+    directories = dict(_list_directories(source, survey))
+    found: dict[tuple[str, str], list[FoundBackup]] = {}
+    files = [(parent, name) for parent, one in directories.items() for name in one.names if _is_backup(parent, name)]
+    for parent, name in show_progress(files, "found {} backups".format):
+        if backup := _open_backup(directories[parent], parent, name, identity, survey):
+            found.setdefault((_identify_stream(backup.description), backup.description.domain), []).append(backup)
+    for (stream_id, _), backups in found.items():
+        survey.closed.pop(stream_id, None)
+        # The names in the descriptions are authentic, so renaming files cannot make an old backup the newest.
+        backups.sort(key=lambda backup: backup.description.name, reverse=True)
+        start = backups[0].description.start
+        if start is None or is_single_file(source):
+            survey.streams.append(Stream(stream_id, backups))
             continue
-        start = opened.description.start
-        own_stream = "" if start is None or is_file else derive_stream_id(start.stream_key)
-        job_epoch = 0 if own_stream else opened.description.checkpoint.epoch
-        found.setdefault((own_stream, opened.description.domain, job_epoch), []).append(
-            FoundBackup(directory, stream_id, name, opened)
-        )
-    streams = [
-        _read_stream(open_directory(stream_id), stream_id, backups) for (stream_id, *_), backups in found.items()
-    ]
-    streams.sort(key=lambda stream: stream.rank, reverse=True)
-    last_numbers = {stream.id: stream.last_number for stream in streams}
-    orphans = []
-    children = [] if is_file else filter(_STREAM_ID_PATTERN.fullmatch, open_directory("").list_children())
-    for stream_id in sorted(set(children) - last_numbers.keys()):
-        numbers = map(parse_segment_number, open_directory(stream_id).list_names(""))
-        last_number = max(filter(None, numbers), default=0)
-        if stream_id in predecessors:
-            last_numbers[stream_id] = last_number
-        elif last_number:
-            orphans.append(stream_id)
-    return Survey(streams, rejected, predecessors, last_numbers, orphans)
+        directory = directories.get(stream_id) or DirectorySnapshot(directories[""], [])
+        store = SegmentStore(directory, start.stream_key)
+        survey.streams.append(Stream(stream_id, backups, directory, store.read_newest(store.list_numbers(0))))
+    errors = [error for directory in directories.values() for error in directory.errors.values()]
+    if errors and not survey.streams:
+        raise errors[-1]
+    return survey
 
 
-def _list_files(open_directory: Callable[[str], BackupTarget]) -> Iterator[tuple[str, str]]:
-    for child in sorted(open_directory("").list_children()):
-        if child.endswith(full_files.CIPHERTEXT_SUFFIX):
-            yield "", child
-        elif _STREAM_ID_PATTERN.fullmatch(child):
-            names = open_directory(child).list_names(full_files.NAME_PREFIX)
-            yield from ((child, name) for name in sorted(names) if full_files.NAME_PATTERN.fullmatch(name))
+def survey_surroundings(source: ReplayOptions, identity: age.Identity) -> list[Stream]:
+    """Return the streams of the target that a single file is in, if there is one."""
+    parent = Path(source.target).resolve().parent
+    target = parent.parent if _STREAM_ID_PATTERN.fullmatch(parent.name) else parent
+    with suppress(OSError):  # the operator has asked only for the file
+        return survey_target(ReplayOptions(str(target)), identity).streams
+    return []
 
 
-def _read_stream(directory: BackupTarget, stream_id: str, backups: list[FoundBackup]) -> Stream:
-    # The names in the descriptions are authentic, so renaming files cannot make an old backup the newest.
-    backups.sort(key=lambda backup: backup.opened.description.name, reverse=True)
-    start = backups[0].opened.description.start
-    if start is None or not stream_id:
-        return Stream("", backups, None, is_continued=False)
-    store = SegmentStore(directory, start.stream_key)
+def is_single_file(source: ReplayOptions) -> bool:
+    """Whether the operator has named one encrypted backup instead of a target."""
+    return source.s3 is None and Path(source.target).is_file()
+
+
+def build_target_error(name: str, error: OSError | PeerUnavailable) -> OperatorError:
+    """Return the error for a target that cannot be read at all."""
+    kind = NotFoundError if isinstance(error, FileNotFoundError | PermissionError) else UnreachableError
+    return kind(f"cannot read {name}: {error}", "check the target and its permissions, and try again")
+
+
+def _list_directories(source: ReplayOptions, survey: Survey) -> Iterator[tuple[str, DirectorySnapshot]]:
+    if is_single_file(source):
+        file = Path(source.target).resolve()
+        yield "", DirectorySnapshot(open_target(str(file.parent), None, ""), [file.name])
+        return
+    target = open_target(source.target, source.s3, "", MAX_S3_ATTEMPTS)
+    children = sorted(target.list_children())
+    root = DirectorySnapshot(target, [name for name in children if name.endswith(full_files.CIPHERTEXT_SUFFIX)])
+    yield "", root
+    for child in filter(_STREAM_ID_PATTERN.fullmatch, children):
+        directory = open_target(source.target, source.s3, child, MAX_S3_ATTEMPTS)
+        try:
+            snapshot = DirectorySnapshot(directory, list(directory.list_names("")))
+        except (OSError, PeerUnavailable) as error:
+            root.skip(child, error)
+            survey.closed[child] = ClosedDirectory(None, f"cannot be read ({error})")
+            continue
+        if snapshot.last_number or any(_is_backup(child, name) for name in snapshot.names):
+            survey.closed[child] = ClosedDirectory(snapshot.last_number, "has changes but no intact full backup")
+        yield child, snapshot
+
+
+def _is_backup(parent: str, name: str) -> bool:
+    return not parent or bool(full_files.NAME_PATTERN.fullmatch(name))
+
+
+def _open_backup(
+    directory: DirectorySnapshot, parent: str, name: str, identity: age.Identity, survey: Survey
+) -> FoundBackup | None:
+    path = f"{parent}/{name}".lstrip("/")
+    header = directory.read(name, age.MAX_HEADER_BYTES) or b""
     try:
-        numbers = store.list_numbers(0)
-        notice = read_latest_notice(directory, derive_notice_key(start.stream_key))
-        is_continued = notice is not None and notice.end is not None
-        return Stream(stream_id, backups, store.read_newest(numbers), is_continued, max(numbers, default=0))
-    except FileNotFoundError:  # the backup was moved out of its directory
-        return Stream(stream_id, backups, None, is_continued=False)
+        return FoundBackup(directory, path, encrypted_file.open_header(header, identity))
+    except Refusal as refusal:
+        survey.rejected[path] = str(directory.errors.get(name, refusal))
+    if parent and name in directory.errors:
+        survey.closed[parent].reason = f"has backups that cannot be read ({directory.errors[name]})"
+    if parent and (claims := encrypted_file.read_claims(header)) is not None:
+        closed = survey.closed[parent]
+        closed.reason = "has backups that need another recovery key"
+        closed.predecessors.update(claims.predecessors)
+        closed.domains.update(filter(None, [claims.domain_prefix]))
+    return None
+
+
+def _identify_stream(description: Description) -> str:
+    if description.start is None:
+        return f"epoch-{description.checkpoint.epoch}"
+    return derive_stream_id(description.start.stream_key)

@@ -86,6 +86,13 @@ def parse_replay_options(target: str, s3_settings: Path | None, until: str | Non
     return ReplayOptions(target, read_s3_settings(s3_settings), until_ms)
 
 
+def parse_optional_target(source: str | None, s3_settings: Path | None) -> ReplayOptions | None:
+    """Parse the options of a command that uses the host's own target by default; raises OperatorError."""
+    if source is None and s3_settings is not None:
+        raise UsageError("--s3-settings applies only to the target after --from", "specify both, or neither")
+    return None if source is None else parse_replay_options(source, s3_settings, None)
+
+
 def read_s3_settings(path: Path | None) -> S3Settings | None:
     """Return the settings in a TOML file, or None if no path is given; raises OperatorError."""
     if path is None:

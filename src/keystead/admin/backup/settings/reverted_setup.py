@@ -60,9 +60,8 @@ def record_abandoned_streams(data: Path, target: ReplayOptions, identity: age.Id
     former = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
     if former is not None and continuous_files.read_foreign_origin(data) is None:
         with suppress(OSError, PeerUnavailable):  # the next step reports an unusable target
-            survey = survey_target(target, identity)
-            followers = survey.find_followers(former.place.stream_id)
-            predecessors.record_predecessors(data, {name: survey.last_numbers[name] for name in followers})
+            followers = survey_target(target, identity).find_followers(former.place.stream_id)
+            predecessors.record_predecessors(data, followers)
 
 
 def describe_differences(data: Path, later: BackupChoices, chosen: BackupChoices) -> None:

@@ -1,0 +1,119 @@
+"""Reads what a database, a data directory or a run of segments knows about keys and access."""
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.restore.replay_files import ENCRYPTION_LABEL_BY_STORE
+from keystead.backup.full.create import copy_repository
+from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
+from keystead.backup.target.targets import SegmentStore
+from keystead.core import journal
+from keystead.core.backup.histories import HostSettings
+from keystead.core.backup.inventory import Inventory, build_token, summarize_entry
+from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT
+from keystead.core.current_records import to_fingerprint
+from keystead.core.identities.entry_fields import index_entries
+from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
+from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
+from keystead.host.system import HostClock, HostDisk
+from keystead.persistence import sealed_file, shared_store, sqlite
+from keystead.primitives.digest import sha256
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.store_codec import StoreCodec
+from keystead.services.authentication.store_file import open_store
+
+_PARALLEL_READS: Final = 8
+_SELECT_ENTRIES: Final = "SELECT epoch, position, created, previous, content, hash FROM journal ORDER BY position"
+_SELECT_RECORDS: Final = "SELECT CAST(key_id AS TEXT), CAST(head_hash AS BLOB) FROM keys"
+_SELECT_TOKENS: Final = "SELECT key_id, CAST(version AS INTEGER), domain_key, CAST(token AS BLOB) FROM key_tokens"
+"""The casts let the other keys of a database with damaged rows be restored."""
+
+
+def read_database(file: Path, time: int, *, with_pending: bool = False) -> list[Inventory]:
+    """Return the inventory of a database's rows, and then those of its journal and of the losses that it knows.
+
+    Raises OperatorError.
+    """
+    try:
+        with sqlite.open_read_only(file) as connection:
+            sqlite.require_unmodified_schema(connection)
+            return list(_read_tables(connection, time, with_pending=with_pending))
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot read the keys: {error}", "use an intact copy of the database") from None
+
+
+def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool) -> Iterator[Inventory]:
+    tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
+    rows = connection.execute(_SELECT_ENTRIES) if "journal" in tables else ()
+    entries = [summarize_entry(journal.JournalEntry(*row)) for row in rows]
+    checkpoint = entries[-1].checkpoint if entries else EMPTY_JOURNAL_CHECKPOINT
+    records = [(key_id, to_fingerprint(digest)) for key_id, digest in connection.execute(_SELECT_RECORDS)]
+    tokens = [build_token(*row) for row in connection.execute(_SELECT_TOKENS)]
+    key_ids = [key_id for key_id, _ in records]
+    yield Inventory(checkpoint=checkpoint, time=time, key_ids=key_ids, records=records, tokens=tokens)
+    yield from entries
+    if "rolled_back_keys" in tables:
+        blocked = [key_id for (key_id,) in connection.execute("SELECT key_id FROM rolled_back_keys")]
+        yield Inventory(checkpoint=checkpoint, time=time, key_ids=blocked)
+    if "journal" in tables:
+        changes = connection.execute("SELECT content FROM lost_changes WHERE recovered = 0").fetchall()
+        if with_pending:
+            changes += connection.execute("SELECT content FROM journal_pending")
+        if changes:
+            yield summarize_entry(journal.build_entry(checkpoint, [content for (content,) in changes], time))
+
+
+def read_installation_keys(data: Path) -> list[Inventory]:
+    """Return all that an installation has acknowledged about keys, even while it runs; raises OperatorError."""
+    try:
+        with TemporaryDirectory() as directory:
+            copy = Path(directory, SQLITE_FILE)
+            copy_repository(data, copy)
+            return read_database(copy, HostClock().now(), with_pending=True)
+    except OperatorError as error:
+        raise OperatorError(f"cannot read the keys in {data}: {error.problem}", error.next_step) from None
+
+
+def read_segments(store: SegmentStore) -> Iterator[tuple[int, journal.JournalEntry]]:
+    """Yield each journal entry of a stream with its segment's number; raises OSError, PeerUnavailable."""
+    numbers = store.list_numbers(0)
+    batches: list[Sequence[int]] = [
+        numbers[at : at + _PARALLEL_READS] for at in range(0, len(numbers), _PARALLEL_READS)
+    ]
+    with ThreadPoolExecutor(_PARALLEL_READS) as pool:
+        for batch in show_progress(batches, lambda done: f"compared {done} of {len(numbers)} segments", len):
+            for stored in filter(None, pool.map(store.read, batch)):
+                yield from ((stored.link.number, entry) for entry in stored.segment.entries)
+
+
+def read_settings(data: Path) -> HostSettings:
+    """Return the domain, users and key stores of a data directory. The proof reports a store that does not open."""
+    tokens = sorted((data / DOMAIN_DIRECTORY).glob("token-*[0-9]"))
+    settings = HostSettings(domain_digests=[sha256(path.read_bytes()) for path in tokens])
+    with suppress(Refusal):
+        if users := _open_sealed_file(data, shared_store.IDENTITY_STORE_NAME):
+            sealed, key = users.read_ciphertext_and_key()
+            store = open_store(sealed or b"", key, StoreCodec())
+            digest = sha256(msgspec.msgpack.encode(index_entries(store), order="sorted"))
+            settings = replace(settings, users_digest=digest, users_history=store.history, revocations=store.ended)
+    with suppress(Refusal):
+        if registry := _open_sealed_file(data, shared_store.KEY_STORE_REGISTRY_NAME):
+            generation = registry.parse_generation_number(registry.ciphertext)
+            digest = sha256(registry.read() or b"")
+            settings = replace(settings, key_stores_digest=digest, key_stores_generation=generation)
+    return settings
+
+
+def _open_sealed_file(data: Path, name: str) -> sealed_file.SealedFile | None:
+    disk = HostDisk(data / OWNERS_OF_ENCRYPTED_FILES[name])
+    if disk.read(sealed_file.format_sealed_file_name(name)) is None:
+        return None
+    return sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness())

@@ -1,0 +1,118 @@
+"""Turns unpacked backups into a data directory, which is either complete or not usable at all."""
+
+import asyncio
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from keystead.backup.full.scratch import SCRATCH_PREFIX, STOP_SIGNALS, Scratch, create_temporary_directory
+from keystead.core import journal
+from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
+from keystead.host import restore_marker
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    INSTALLATION_FILE,
+    LOST_AND_FOUND_DIRECTORY,
+    REGIONS_DIRECTORY,
+    SQLITE_FILE,
+)
+from keystead.host.directory_stamp import write_stamp
+from keystead.host.safe_paths import sync_with_parent, write_new_file
+from keystead.host.system import HostClock
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_pending import has_journal
+from keystead.persistence.schema import SqlDataFormatLevelRepository
+from keystead.persistence.sqlite import merge_wal
+
+_PUBLIC_FILE_MODE: Final = 0o644
+
+
+@contextmanager
+def create_data_directory(data: Path) -> Iterator[Path]:
+    """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError."""
+    try:
+        _require_empty(data)
+        data.parent.mkdir(parents=True, exist_ok=True)
+        parent = restore_marker.find_work_directory(data)
+        if parent == data:
+            data.chmod(0o700)
+        with create_temporary_directory(parent) as work:
+            restored = work / "data"
+            restored.mkdir(mode=0o700)
+            yield restored
+            for region in [restored, *restored.glob(f"{REGIONS_DIRECTORY}/*")]:
+                _start_journal_epoch(region / SQLITE_FILE)
+                for path in (region / DOMAIN_DIRECTORY).iterdir():
+                    path.chmod(_PUBLIC_FILE_MODE)
+            for path in [*restored.rglob("*"), restored]:
+                sync_with_parent(path)
+            _require_empty(data)  # again, because another restore may have finished first
+            if parent == data:
+                _move_entries(restored, work.parent)
+            else:
+                restored.rename(work.parent / data.name)
+            sync_with_parent(work.parent)
+        write_stamp(data)
+        restore_marker.remove_restore_marker(data)
+    except OSError as error:
+        raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
+
+
+def move_scratch(scratch: Scratch, directory: Path) -> None:
+    """Put an unpacked backup into a directory on the disk of its database; raises OSError."""
+    directory.parent.mkdir(mode=0o700, exist_ok=True)
+    (scratch.directory / SQLITE_FILE).unlink()
+    for path in sorted([scratch.directory, *scratch.directory.rglob("*")]):
+        copy = directory / path.relative_to(scratch.directory)
+        if path.is_dir():
+            copy.mkdir(mode=0o700, exist_ok=True)
+        else:
+            write_new_file(copy, path.read_bytes())
+    scratch.database.rename(directory / SQLITE_FILE)
+
+
+def _require_empty(data: Path) -> None:
+    if not data.exists():
+        return
+    ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, LOST_AND_FOUND_DIRECTORY)
+    if not data.is_dir() or not all(path.name.startswith(ignored) for path in data.iterdir()):
+        raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
+
+
+def _move_entries(source: Path, data: Path) -> None:
+    """Fill a directory that cannot be replaced. The file that makes it an installation comes last."""
+    previous = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, *STOP_SIGNALS})
+    try:
+        for path in sorted(source.iterdir()):
+            if path.name != INSTALLATION_FILE.name:
+                path.rename(data / path.name)
+        sync_with_parent(data)
+        (source / INSTALLATION_FILE).rename(data / INSTALLATION_FILE)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+
+
+def _start_journal_epoch(repository: Path) -> None:
+    """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
+
+    Hosts detect lost changes by comparing the database with their own copies of the journal, but only within one epoch.
+    Without a new epoch, they would report all changes since the backup as lost.
+    """
+
+    async def start() -> None:
+        async with open_database_context(str(repository)) as database:
+            if (
+                await has_journal(database)
+                and await SqlDataFormatLevelRepository(database).read_data_format_level()
+                >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
+            ):
+                await SqlJournal(database).start_epoch(HostClock().now())
+
+    try:
+        asyncio.run(start())
+        merge_wal(repository)
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot write the restored database: {error}", "check the free space") from None

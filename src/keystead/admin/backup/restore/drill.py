@@ -1,0 +1,117 @@
+"""``keystead backup drill``: a restore into scratch directories, which is also compared with the host it runs on."""
+
+import asyncio
+import time
+from collections.abc import Sequence
+from contextlib import chdir, suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.admin.backup.restore import contents
+from keystead.admin.backup.restore.from_target import list_domains, restore_regions
+from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.region import HostKnowledge
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.restore.report import print_report
+from keystead.admin.status.host_status import read_continuous_backup_status
+from keystead.backup.full import recovery_keys
+from keystead.backup.full.scratch import create_scratch
+from keystead.backup.state import continuous_files, state_files
+from keystead.core.backup.catalog import Proof
+from keystead.errors import OperatorError, UsageError
+from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.formatting import format_command
+
+UPLOAD_TIMEOUT_SECONDS: Final = 60.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_READ_DELAY_SECONDS: Final = 0.5
+_COPY_DELAY_SECONDS: Final = 3.0
+"""Under systemd, the coordinator reads a copy of the identity store that is renewed every two seconds."""
+
+
+def run_drill(
+    data: Path, source: ReplayOptions | None, recovery_key: Path, backups: Sequence[str] = (), *, as_json: bool
+) -> int:
+    """Restore into a scratch directory and use the keys; raises OperatorError if anything is missing or damaged."""
+    source = source or require_own_target(data)
+    identity = recovery_keys.read_recovery_key(recovery_key)
+    directories = {}
+    with suppress(OSError, OperatorError):  # a drill also works on a host without an installation
+        directories = list_domains(data)
+    is_own_target = _is_own_target(data, source)
+    known = {domain: _read_host(path, source, is_expected=is_own_target) for domain, path in directories.items()}
+    read_at = time.monotonic()
+    for directory in directories.values():
+        if _is_own_target(directory, source):
+            _wait_for_upload(directory, read_at)
+    options = RestoreOptions(source=source, recovery_key=recovery_key, backups=backups)
+    preferred = next(iter(directories), None) if is_own_target else None
+    with restore_regions(options, identity, create_scratch, known, preferred) as (report, _):
+        print_report(report, as_json=as_json)
+    if report.gaps or report.damaged:
+        raise OperatorError(
+            "the drill failed", f"check the target; then, on its host: {format_command('backup', 'now', data=data)}"
+        )
+    regions = [report, *report.regions]
+    for region in regions:
+        if region.domain in known and known[region.domain].uploaded:
+            _record_drill(directories[region.domain], recovery_keys.compute_fingerprint(identity.recipient))
+    if any(region.proof is not Proof.PROVED for region in regions):
+        print_message("the drill found no gap, but opened no key")
+    else:
+        print_message(f"the drill succeeded{', apart from what is left out' * bool(report.left_out)}")
+    return ExitStatus.DONE
+
+
+def require_own_target(data: Path) -> ReplayOptions:
+    """Return the target of a host's backups; raises UsageError if it has none."""
+    settings = _read_settings(data)
+    if settings is None:
+        raise UsageError(f"no backup target is configured in {data}", "specify one with --from")
+    return ReplayOptions(settings.target, settings.s3)
+
+
+def _read_settings(data: Path) -> state_files.BackupSettings | None:
+    with suppress(OSError):
+        return continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
+    return None
+
+
+def _is_own_target(data: Path, source: ReplayOptions) -> bool:
+    settings = _read_settings(data)
+    names = {source.target.rstrip("/"), str(Path(source.target).resolve())}
+    return settings is not None and settings.target.rstrip("/") in names
+
+
+def _read_host(data: Path, source: ReplayOptions, *, is_expected: bool) -> HostKnowledge:
+    uploaded = {}
+    if _is_own_target(data, source):
+        progress = continuous_files.read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
+        if progress is not None:
+            uploaded[progress.stream_id] = progress.segment.number
+    try:
+        return HostKnowledge(contents.read_installation_keys(data), contents.read_settings(data), uploaded, is_expected)
+    except (OSError, OperatorError) as error:
+        print_message(f"warning: the backups are not compared with the keys of this host: {error}")
+        return HostKnowledge(uploaded=uploaded, is_expected=is_expected)
+
+
+def _wait_for_upload(data: Path, since: float) -> None:
+    """Give a working coordinator the time to upload what the host had at a monotonic time."""
+    settings = _read_settings(data)
+    # A round reads the changes a little before the time that it reports.
+    margin = _COPY_DELAY_SECONDS if settings is not None and settings.register_copies else _READ_DELAY_SECONDS
+    while (waited := time.monotonic() - since) < UPLOAD_TIMEOUT_SECONDS:
+        with chdir(data):  # the absolute path may be too long for a socket
+            report = asyncio.run(read_continuous_backup_status())
+        if report is None or report.failing or report.lag_seconds < waited - margin:
+            return
+        time.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _record_drill(data: Path, fingerprint: str) -> None:
+    policy = continuous_files.read_policy(data)
+    if policy is not None and fingerprint in set(policy.recipients) - set(policy.drilled):
+        continuous_files.write_policy(data, replace(policy, drilled=(*policy.drilled, fingerprint)))

@@ -1,0 +1,273 @@
+"""Restores one region: chooses among its histories, and compares the result with all that is known of the region."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup import advice, commands
+from keystead.admin.backup.proof import ProofResult, prove_backup
+from keystead.admin.backup.restore import contents, unreadable
+from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.report import RestoreReport
+from keystead.admin.backup.restore.survey import Stream, Survey, is_single_file
+from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
+from keystead.admin.backup.settings.predecessors import record_predecessors
+from keystead.core.backup import histories
+from keystead.core.backup.histories import HostHistory, HostSettings
+from keystead.core.backup.inventory import Inventory, RestoredKeys
+from keystead.core.domain.backup_secrets import has_secret_outside_hosts
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host.terminal import print_message
+from keystead.output.formatting import format_time
+
+_MAX_DIFFERENCES_SHOWN: Final = 10
+"""For each history to choose from. The restore that follows names all of them."""
+
+
+class HostKnowledge(msgspec.Struct, frozen=True):
+    """What an installation itself knows about one of its regions."""
+
+    inventories: Sequence[Inventory] = ()
+    settings: HostSettings = HostSettings()
+    uploaded: dict[str, int] = {}
+    """The last segment that it has stored in this target, by stream."""
+    is_expected: bool = True
+    """False if the target does not get every change at once, and so is bound to lack the latest ones."""
+
+
+class RegionRestore:
+    """One attempt to restore one domain. Its methods raise OperatorError, and OSError if a local disk is full."""
+
+    def __init__(
+        self, survey: Survey, domain: str, options: RestoreOptions, unpacker: Unpacker, surroundings: Sequence[Stream]
+    ) -> None:
+        """Unpack the region's histories. ``surroundings`` are streams that are only compared with."""
+        self._survey = survey
+        self._options = options
+        self._unpacker = unpacker
+        self._streams = [stream for stream in survey.streams if stream.newest.domain == domain]
+        self._selected = options.select_backups(self._streams)
+        self._is_named = any(options.is_named(backups[0]) for backups in self._selected.values())
+        self._candidates = self._restore_candidates()
+        compared = [stream for stream in [*self._streams, *surroundings] if stream.newest.domain == domain]
+        self._evidence = [found for stream in compared for found in unpacker.collect_evidence(stream)]
+        self._known = [found.inventory for found in self._evidence]
+
+    @property
+    def has_backup(self) -> bool:
+        """Whether any backup of the region is intact."""
+        return bool(self._candidates)
+
+    def _restore_candidates(self) -> dict[str, Candidate]:
+        """Restore each stream, except those that an operator has left behind for a usable one."""
+        candidates: dict[str, Candidate] = {}
+        # A host inherits the predecessors of its own, so successors come first.
+        for stream in sorted(self._streams, key=lambda stream: -len(stream.newest.predecessors)):
+            successors = [found.stream for found in candidates.values() if found.stream.epoch != stream.epoch]
+            if stream.last_number <= unreadable.merge_predecessors(successors).get(stream.id, -1):
+                continue
+            if candidate := self._unpacker.restore(stream, self._selected.get(stream.id, [])):
+                candidates[stream.id] = candidate
+        return candidates
+
+    def choose(self) -> Candidate:
+        """Return the history that has all that the others have; raises UsageError if there is none."""
+        if not self._candidates:
+            damage = "; ".join(f"{path}: {reason}" for path, reason in self._unpacker.damaged.items())
+            raise ForbiddenError(f"every backup is damaged: {damage}", "use another copy of the target")
+        ordered = sorted(self._candidates.values(), key=lambda found: (bool(_get_stop(found)), -found.stream.end_time))
+        if len(ordered) == 1:
+            return ordered[0]
+        found = {candidate.stream.id: self._build_history(candidate) for candidate in ordered}
+        chosen = histories.choose_history(found)
+        if chosen is None:
+            raise self._ask_for_choice(found)
+        return self._candidates[chosen]
+
+    def _build_history(self, candidate: Candidate) -> HostHistory:
+        stream = candidate.stream
+        recorded = [other.newest.predecessors.get(stream.id, stream.last_number) for other in self._streams]
+        return HostHistory(
+            RestoredKeys(candidate.inventories[0], self._known),
+            contents.read_settings(candidate.scratch.directory),
+            has_outlived_restore=min(recorded) < stream.last_number,
+        )
+
+    def _ask_for_choice(self, found: dict[str, HostHistory]) -> UsageError:
+        choices = []
+        for stream_id, history in found.items():
+            stream = self._candidates[stream_id].stream
+            others = [other for other in found.values() if other is not history]
+            own = sorted({name for other in others for name in histories.list_differences(other, history)})
+            if len(own) > _MAX_DIFFERENCES_SHOWN:
+                own[_MAX_DIFFERENCES_SHOWN:] = [f"{len(own) - _MAX_DIFFERENCES_SHOWN} more"]
+            print_message(f"only {stream.path} has {', '.join(own)}" if own else f"{stream.path} has no later change")
+            choices.append(f"{stream.path} for {_describe_host(stream)} (keys: {len(history.keys.key_ids)})")
+        region = self._streams[0].newest.region
+        return UsageError(
+            f"the target has backups of hosts in {region} that went on separately, as after a test restore",
+            f"choose with {'another ' * bool(self._options.backups)}--backup: {'; '.join(choices)}",
+        )
+
+    def complete(self, result: Candidate, host: HostKnowledge) -> RestoreReport:
+        """Test the chosen history, name what it lacks, and record the other histories as its predecessors."""
+        manifest, state, changes = result.summary.manifest, result.summary.state, result.summary.changes
+        print_message("opening the keys")
+        proof = prove_backup(result.scratch.directory, manifest.domain)
+        # The host's rows can be ahead of its journal, so they never count as the result's past.
+        keys = RestoredKeys(result.inventories[0], [*self._known, *host.inventories[1:]], proof.destroyed)
+        missing, left_out = self._compare(result, keys, host)
+        until = self._options.source.until
+        is_chosen = self._is_named or until is not None
+        closed = unreadable.find_closed_directories(self._survey, result.stream, is_chosen=is_chosen)
+        unread = [*self._find_unread_changes(result, keys, host), *closed.values()]
+        if until is not None and (changes is None or changes.keys_until >= until):
+            left_out += unread
+            unread = []
+        gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof)]
+        self._record_predecessors(result, list(closed))
+        commands.warn_about_retired_domain_keys(manifest, state)
+        commands.warn_about_root_secrets(state, "")
+        return RestoreReport(
+            backup=result.backup.path,
+            taken=manifest.taken,
+            domain=manifest.domain,
+            region=result.backup.description.region,
+            keys_until=manifest.taken if changes is None else changes.keys_until,
+            users_until=manifest.taken if changes is None else changes.users_until,
+            key_changes=0 if changes is None else changes.key_changes,
+            proof=proof.proof,
+            opened_keys=proof.opened_keys,
+            external_keys=proof.external_keys,
+            also_needs=None if manifest.has_root_secrets else advice.describe_needed_secrets(state, manifest.version),
+            gaps=gaps,
+            left_out=[*left_out, *self._describe_ignored_directories(result, list(closed))],
+            damaged=self._list_newer_damage(result),
+        )
+
+    def _compare(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> tuple[list[str], list[str]]:
+        """Return the names of all that the result lacks: first the gaps, and then what an operator has given up."""
+        is_earlier = self._is_earlier_state(result)
+        expected = [] if is_earlier else list(self._select_expected(result))
+        settings = histories.list_missing_settings(contents.read_settings(result.scratch.directory), host.settings)
+        missing = []
+        if host.is_expected and not is_earlier:
+            expected += [
+                one for one in host.inventories if one.checkpoint.epoch == host.inventories[0].checkpoint.epoch
+            ]
+            missing += settings
+        missing += keys.find_omissions(expected).describe()
+        everything = keys.find_omissions([*self._known, *host.inventories])
+        left_out = sorted({*everything.describe(), *settings} - set(missing))
+        return missing, left_out + everything.describe_uncertain()
+
+    def _is_earlier_state(self, result: Candidate) -> bool:
+        if self._options.source.until is not None or is_single_file(self._options.source):
+            return True
+        return result.stream.directory is None and self._selected[result.stream.id][0] is not result.stream.backups[0]
+
+    def _select_expected(self, result: Candidate) -> Iterator[Inventory]:
+        """Yield what the target knows, except for histories that an operator has rejected, now or earlier."""
+        epoch = result.inventories[0].checkpoint.epoch
+        recorded = self._merge_predecessors(result)
+        for found in self._evidence:
+            if found.stream.id in self._selected and not _was_rejected(found, epoch, recorded):
+                yield found.inventory
+
+    def _merge_predecessors(self, result: Candidate) -> dict[str, int]:
+        return unreadable.merge_predecessors([one for one in self._streams if one.epoch == result.stream.epoch])
+
+    def _find_unread_changes(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> Iterator[str]:
+        recorded = self._merge_predecessors(result)
+        for stream in self._streams:
+            is_predecessor = stream is not result.stream and stream.last_number <= recorded.get(stream.id, -1)
+            if is_predecessor or stream.id not in self._selected:
+                continue
+            yield from unreadable.find_missing_end(self._survey, stream, host.uploaded.get(stream.id, 0))
+            other = self._candidates.get(stream.id)
+            if other is None:
+                yield f"{stream.path} has no intact full backup, and may have later changes"
+            elif other is not result and (reason := _get_stop(other)) and stream.end_time > result.stream.end_time:
+                yield f"{stream.path} may have later changes: {reason}"
+            backup = self._selected[stream.id][0]
+            point = Inventory(checkpoint=backup.description.checkpoint, time=backup.description.taken)
+            if stream.directory is not None and backup.path in self._unpacker.damaged and not keys.follows(point):
+                yield f"{backup.path} has later changes: {self._unpacker.damaged[backup.path]}"
+        for stream_id in host.uploaded.keys() - {stream.id for stream in self._streams}:
+            yield f"the recovery key opens no backup in {stream_id}, which is this host's directory"
+        if not self._is_earlier_state(result):
+            unusable = self._survey.rejected | self._unpacker.damaged
+            yield from unreadable.find_later_job_files(unusable, result.stream, result.backup.description.name)
+        yield from _find_rollback(result, self._options.source.until)
+
+    def _describe_ignored_directories(self, result: Candidate, reported: Sequence[str]) -> Iterator[str]:
+        for name in unreadable.find_closed_directories(self._survey, result.stream, is_chosen=False):
+            if name not in reported:
+                yield f"{name}, which {self._survey.closed[name].reason}"
+        recorded = self._merge_predecessors(result)
+        for stream in self._streams:
+            if self._is_named and stream.id not in self._selected and stream.last_number > recorded.get(stream.id, -1):
+                yield f"any change of users or the domain that only {stream.path} has"
+
+    def _list_newer_damage(self, result: Candidate) -> list[str]:
+        unusable = dict(self._unpacker.damaged)
+        if self._options.source.until is None:
+            unusable |= self._survey.rejected
+        directory = result.backup.path.rpartition("/")[0]
+        newer = [
+            path for path in sorted(unusable) if path.rpartition("/")[0] == directory and path > result.backup.path
+        ]
+        return [f"{path}: {unusable[path]}" for path in newer]
+
+    def _record_predecessors(self, result: Candidate, closed: Sequence[str]) -> None:
+        numbers = {name: self._survey.closed[name].last_number or 0 for name in closed}
+        numbers |= {stream.id: stream.last_number for stream in self._streams}
+        # Without these, the directories that other hosts have accounted for would be gaps once those hosts are gone.
+        record_predecessors(result.scratch.directory, unreadable.merge_predecessors(self._streams))
+        record_predecessors(result.scratch.directory, numbers)
+
+
+def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool:
+    """Whether an operator has given this up, by the restore or the accepted loss that began the result's epoch."""
+    if found.inventory.checkpoint.epoch == epoch:
+        return False
+    return found.stream.epoch == epoch or found.number <= recorded.get(found.stream.id, -1)
+
+
+def _get_stop(candidate: Candidate) -> str | None:
+    """Return why the replay ended before the stream does, if it did."""
+    changes = candidate.summary.changes
+    return None if changes is None else changes.stopped_by
+
+
+def _list_failures(result: Candidate, proof: ProofResult) -> Iterator[str]:
+    if reason := _get_stop(result):
+        errors = {} if result.stream.directory is None else result.stream.directory.errors
+        yield "; ".join([reason, *(str(error) for name, error in errors.items() if name in reason)])
+    yield from (f"key {key_id} does not open" for key_id in proof.unreadable)
+    if proof.problem and not proof.unreadable:
+        yield proof.problem
+    manifest, state = result.summary.manifest, result.summary.state
+    if not manifest.has_root_secrets and not has_secret_outside_hosts(state, manifest.version):
+        yield f"no key opens without {advice.describe_needed_secrets(state, manifest.version)}"
+
+
+def _find_rollback(result: Candidate, until: int | None) -> Iterator[str]:
+    """Yield a message if the host itself has two histories, and no operator has taken a backup of the second."""
+    last = result.stream.last_segment
+    if last is None or until is not None:
+        return
+    chain = last.segment.chain
+    if chain.follows_rollback and result.stream.backups[0].number < chain.first_number:
+        yield (
+            f"the host went back in time before {format_time(chain.time)}, which may have undone revocations. "
+            "To restore the state before that, give the time of the rollback with --until"
+        )
+
+
+def _describe_host(stream: Stream) -> str:
+    host = f"a host that was restored or lost changes at {format_time(stream.epoch)}"
+    if not stream.epoch:
+        host = "a host with earlier backups" if stream.newest.predecessors else "the original"
+    return f"{host}, which ran until {format_time(stream.end_time)}"

@@ -1,0 +1,74 @@
+"""The result of a restore or drill, for people and as JSON."""
+
+import msgspec
+
+from keystead.core.backup.catalog import Proof
+from keystead.host.system import HostClock
+from keystead.host.terminal import print_json, print_lines, print_message
+from keystead.output.formatting import format_elapsed, format_time
+
+
+class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The JSON output of a restore or drill. Times are in milliseconds since the Unix epoch."""
+
+    backup: str
+    taken: int
+    domain: str
+    region: str
+    keys_until: int
+    users_until: int
+    key_changes: int
+    proof: Proof
+    opened_keys: int
+    external_keys: int
+    """The number of keys whose material is in an HSM or an external key store, and so was not tried."""
+    also_needs: str | None
+    gaps: list[str]
+    """What the result lacks or may lack, although the target or the installation had it."""
+    left_out: list[str]
+    """What the result lacks by an operator's choice."""
+    damaged: list[str]
+    """Newer full backups that could not be used."""
+    regions: list["RestoreReport"] = []
+    """The host's additional regions. The three lists above include their entries."""
+
+    def add_region(self, other: "RestoreReport") -> None:
+        """Add the report of an additional region."""
+        self.regions.append(other)
+        self.gaps.extend(f"in {other.region}: {text}" for text in other.gaps)
+        self.left_out.extend(f"in {other.region}: {text}" for text in other.left_out)
+        self.damaged.extend(other.damaged)
+
+
+def print_report(report: RestoreReport, *, as_json: bool) -> None:
+    """Print what was restored, and name all that was not."""
+    if as_json:
+        print_json(report)
+    else:
+        for region in [report, *report.regions]:
+            _print_region(region, has_users=region is report)
+    for omission in report.left_out:
+        print_message(f"left out: {omission}")
+    for damage in report.damaged:
+        print_message(f"unusable: {damage}")
+    for gap in report.gaps:
+        print_message(f"gap: {gap}")
+
+
+def _print_region(report: RestoreReport, *, has_users: bool) -> None:
+    age = format_elapsed(report.keys_until, HostClock().now())
+    print_lines(
+        f"backup of {format_time(report.taken)}, region {report.region}, domain {report.domain[:16]}",
+        f"keys up to {format_time(report.keys_until)}, {age} ago (later changes: {report.key_changes})",
+        f"{'users and ' * has_users}the domain up to {format_time(report.users_until)}",
+    )
+    if report.proof is Proof.PROVED and (report.gaps or report.left_out):
+        print_lines(
+            f"the keys of the result were opened (keys: {report.opened_keys}), but it lacks what is listed below"
+        )
+    elif report.proof is Proof.PROVED:
+        print_lines(f"proved: all keys were opened with nothing but the backup (keys: {report.opened_keys})")
+    elif report.proof is Proof.CHECKED:
+        print_lines(f"checked, not proved: no key can be opened without {report.also_needs}")
+    if report.external_keys:
+        print_lines(f"not tried: keys whose material is in an HSM or an external key store: {report.external_keys}")

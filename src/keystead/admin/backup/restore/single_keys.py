@@ -1,0 +1,201 @@
+"""``keystead backup fetch``: puts the current records of missing or rolled-back keys back from the backups."""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from keystead.admin.backup import advice
+from keystead.admin.backup.restore import survey
+from keystead.admin.backup.restore.drill import require_own_target
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.restore.unpacking import Unpacker
+from keystead.backup.full import create, recovery_keys
+from keystead.backup.full.scratch import create_scratch
+from keystead.backup.state import continuous_files
+from keystead.core import current_records, journal
+from keystead.core.backup.key_records import WholeKey, rebuild_records
+from keystead.core.current_records import NO_RECORD, Fingerprint
+from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
+from keystead.errors import ForbiddenError, NotFoundError, PeerUnavailable, RepositoryError, UnreachableError
+from keystead.host import service_names
+from keystead.host.data_directory import locate_repository
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.identifiers import KeyId
+from keystead.output.formatting import format_command
+from keystead.persistence import key_copies, key_index, lost_changes, rolled_back_keys, sqlite
+from keystead.persistence.database import Database
+from keystead.persistence.engine import is_postgresql_url, open_database_context
+from keystead.persistence.journal import SqlJournal, contains_checkpoint
+from keystead.persistence.journal_copy import build_copy_path
+from keystead.primitives import age
+from keystead.primitives.process_hardening import disable_memory_dumps
+from keystead.primitives.randomness import SystemRandomness
+
+
+class _OutdatedKey(NamedTuple):
+    stored: Fingerprint
+    current: tuple[Fingerprint, ...]
+    """Oldest first."""
+
+
+def fetch_keys(
+    data: Path, names: Sequence[str], source: ReplayOptions | None, recovery_key: Path, *, as_json: bool
+) -> int:
+    """Put these keys back, or else all that a coordinator has blocked; raises OperatorError."""
+    domain = create.require_installation(data).domain
+    source = source or require_own_target(data)
+    identity = recovery_keys.read_recovery_key(recovery_key)
+    key_ids = [KeyId(name.rpartition(":key/")[2]) for name in names]
+    try:
+        outdated = asyncio.run(_find_outdated_keys(data, domain, key_ids))
+        found = _search_backups(source, identity, domain, outdated) if outdated else {}
+        found = _select_readable(found, data, domain)
+        asyncio.run(_put_back(data, found, outdated))
+    except RepositoryError as error:
+        raise UnreachableError(f"cannot fetch the keys: {error}", "run this command again") from None
+    missing = sorted(outdated.keys() - found.keys())
+    if as_json:
+        print_json({"fetched": sorted(found), "not_found": missing})
+    else:
+        print_lines(*(f"put back: key {key_id}" for key_id in sorted(found)))
+    if not outdated:
+        print_message("nothing to fetch: no such key is missing or rolled back")
+    if found:
+        _renew_backups(data)
+    if missing:
+        raise NotFoundError(
+            f"{source.target} has no usable current record of key {', '.join(missing)}",
+            f"try another target with --from, or give up with {format_command('repository', 'accept-loss', data=data)}",
+        )
+    return ExitStatus.DONE
+
+
+async def _find_outdated_keys(data: Path, domain: str, key_ids: Sequence[KeyId]) -> dict[KeyId, _OutdatedKey]:
+    async with open_database_context(locate_repository(data)) as database:
+        if await lost_changes.summarize_losses(database):
+            raise ForbiddenError(
+                "the whole database has gone back in time", f"follow {format_command('status', data=data)}"
+            )
+        key_ids = key_ids or await rolled_back_keys.list_keys(database)
+        # These are read first: a key that changes afterwards is then either current, or fails to be replaced.
+        stored = {key_id: await rolled_back_keys.read_fingerprints(database, key_id, key_id, 1) for key_id in key_ids}
+        current = await _read_current_records(data, domain, key_ids, database) if key_ids else {}
+    if unknown := [key_id for key_id in key_ids if not current[key_id]]:
+        raise NotFoundError(
+            f"this host's coordinator knows no key with the ID {', '.join(unknown)}",
+            f"check the ID with {format_command('repository', 'losses', data=data)}, or run this on another host",
+        )
+    keys = {key_id: _OutdatedKey(stored[key_id].get(key_id, NO_RECORD), current[key_id]) for key_id in key_ids}
+    return {key_id: key for key_id, key in keys.items() if key.stored not in key.current}
+
+
+async def _read_current_records(
+    data: Path, domain: str, key_ids: Sequence[KeyId], database: Database
+) -> dict[KeyId, tuple[Fingerprint, ...]]:
+    operator_key = data / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE)
+    file = build_copy_path(operator_key, domain).with_suffix(key_index.INDEX_SUFFIX)
+    progress, current = key_index.read_current_records(file, key_ids)
+    changes = SqlJournal(database)
+    newest = await changes.read_newest()
+    # An outdated index would bring back a key that was shredded or revoked since.
+    if (
+        not progress
+        or not newest
+        or progress.epoch != newest.epoch
+        or not await contains_checkpoint(database, progress)
+    ):
+        raise ForbiddenError(
+            "the coordinator's index of current records is not up to date", "start Keystead, and try again"
+        )
+    async for content in changes.read_changes_after(progress.position):
+        for replacement in current_records.list_replacements(content):
+            if replacement.key_id in current:
+                current[replacement.key_id] = current_records.apply_replacement(
+                    current[replacement.key_id], replacement
+                )
+    return current
+
+
+def _search_backups(
+    source: ReplayOptions, identity: age.Identity, domain: str, outdated: Mapping[KeyId, _OutdatedKey]
+) -> dict[KeyId, WholeKey]:
+    """Return the latest current record that the target has of each key."""
+    disable_memory_dumps()
+    try:
+        streams = [
+            stream for stream in survey.survey_target(source, identity).streams if stream.newest.domain == domain
+        ]
+    except (OSError, PeerUnavailable) as error:
+        raise survey.build_target_error(source.target, error) from None
+    if not streams:
+        raise ForbiddenError(
+            f"the recovery key opens no backup of this region in {source.target}", "use another recovery key or target"
+        )
+    states: dict[Fingerprint, WholeKey] = {}
+    for rebuilt in _rebuild_from_each_backup(Unpacker(source, create_scratch, ExitStack()), streams, list(outdated)):
+        states = rebuilt | states
+        if all(key.current[-1] in states for key in outdated.values()):
+            break
+    return {key_id: states[record] for key_id, key in outdated.items() for record in key.current if record in states}
+
+
+def _rebuild_from_each_backup(
+    unpacker: Unpacker, streams: Sequence[survey.Stream], key_ids: Sequence[KeyId]
+) -> Iterator[dict[Fingerprint, WholeKey]]:
+    for stream in sorted(streams, key=lambda stream: -stream.end_time):
+        changes: dict[KeyId, list[bytes]] = {key_id: [] for key_id in key_ids}
+        for content in (content for _, entry in unpacker.read_entries(stream) for content in entry.changes):
+            for key_id in changes.keys() & {key.key_id for key in journal.list_key_changes(content)}:
+                changes[key_id].append(content)
+        for backup in stream.backups:
+            print_message(f"searching {backup.path}")
+            stored = _read_keys(unpacker, backup, key_ids)
+            rebuilt: dict[Fingerprint, WholeKey] = {}
+            for key_id in key_ids:
+                rebuilt |= rebuild_records(key_id, stored.get(key_id), changes[key_id])
+            yield rebuilt
+
+
+def _read_keys(
+    unpacker: Unpacker, backup: survey.FoundBackup, key_ids: Sequence[KeyId]
+) -> dict[KeyId, WholeKey | None]:
+    with create_scratch() as scratch:
+        if unpacker.unpack(backup, scratch) is None:
+            return {}
+        with sqlite.open_read_only(scratch.database) as connection:
+            return {key_id: key_copies.read_key(connection, key_id) for key_id in key_ids}
+
+
+def _select_readable(found: Mapping[KeyId, WholeKey], data: Path, domain: str) -> dict[KeyId, WholeKey]:
+    """Leave out records whose domain key was dropped, because the outdated ones may still open."""
+    state = create.verify_domain(data, domain)
+    held = create.list_held_domain_keys(data, state)
+    readable = {key_id: whole for key_id, whole in found.items() if whole.key.head_domain_key in held}
+    for key_id in sorted(found.keys() - readable.keys()):
+        print_message(f"the current record of key {key_id} is under a domain key that was dropped")
+    for problem, next_step in report_unreadable_keys([one.key.head_domain_key for one in readable.values()], state):
+        print_message(f"{problem}; to use them: {next_step}")
+    return readable
+
+
+async def _put_back(data: Path, found: Mapping[KeyId, WholeKey], outdated: Mapping[KeyId, _OutdatedKey]) -> None:
+    async with open_database_context(locate_repository(data)) as database:
+        for key_id, whole in found.items():
+            await database.write(partial(key_copies.put_key_back, whole, outdated[key_id].stored))
+        await rolled_back_keys.release_keys(database, list(found))
+
+
+def _renew_backups(data: Path) -> None:
+    """Order a full backup, because later changes of the keys do not fit one that has their outdated rows."""
+    policy = continuous_files.read_policy(data)
+    if policy is None:
+        print_message(f"next: take a full backup: {advice.format_backup_command(data)}")
+        return
+    continuous_files.write_policy(data, replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
+    if is_postgresql_url(locate_repository(data)):
+        print_message(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")

@@ -1,0 +1,150 @@
+"""Unpacks the backups of a stream into scratch directories, and takes the inventory of its files."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
+
+from keystead.admin.backup import commands
+from keystead.admin.backup.commands import BackupSummary
+from keystead.admin.backup.progress import show_progress
+from keystead.admin.backup.restore import contents
+from keystead.admin.backup.restore.replay import ReplayOptions
+from keystead.admin.backup.restore.survey import FoundBackup, Stream, build_target_error
+from keystead.backup.full import encrypted_file
+from keystead.backup.full.scratch import Scratch
+from keystead.backup.target.targets import SegmentStore
+from keystead.core.backup.inventory import Inventory, summarize_entry
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
+from keystead.host.terminal import print_message
+from keystead.output.formatting import format_time
+
+_BYTES_PER_MEGABYTE: Final = 1_000_000
+
+
+class Candidate(NamedTuple):
+    """A full backup with its later changes applied."""
+
+    stream: Stream
+    backup: FoundBackup
+    scratch: Scratch
+    summary: BackupSummary
+    inventories: list[Inventory]
+    """The first is that of its rows."""
+
+
+class Evidence(NamedTuple):
+    """An inventory, and where in the target it is from."""
+
+    stream: Stream
+    number: int
+    inventory: Inventory
+
+
+class Unpacker:
+    """Reads the streams of one target. Its methods raise OperatorError, and OSError if a local disk is full."""
+
+    def __init__(
+        self, source: ReplayOptions, create_scratch: Callable[[], AbstractContextManager[Scratch]], stack: ExitStack
+    ) -> None:
+        """The candidates stay unpacked until ``stack`` is closed."""
+        self._source = source
+        self._create_scratch = create_scratch
+        self._stack = stack
+        self._inventories: dict[str, list[Inventory]] = {}
+        self.damaged: dict[str, str] = {}
+        """Why each backup that was tried in vain is unusable, by path."""
+
+    def restore(self, stream: Stream, backups: Sequence[FoundBackup]) -> Candidate | None:
+        """Unpack the first intact one of these backups, and apply the stream's later changes."""
+        for backup in backups:
+            print_message(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")
+            with ExitStack() as attempt:
+                scratch = attempt.enter_context(self._create_scratch())
+                summary = self.unpack(backup, scratch)
+                if summary is None:
+                    continue
+                self._stack.push(attempt.pop_all())
+            if stream.directory is None or stream.last_segment is None:
+                return Candidate(stream, backup, scratch, summary, self._inventories[backup.path])
+            summary = commands.apply_changes(scratch.directory, summary, self._source, stream.directory)
+            return Candidate(
+                stream, backup, scratch, summary, contents.read_database(scratch.database, stream.end_time)
+            )
+        return None
+
+    def collect_evidence(self, stream: Stream) -> Iterator[Evidence]:
+        """Yield all that the readable files of a stream say about keys."""
+        successors: dict[bytes | None, list[Checkpoint]] = {}
+        for number, entry in self.read_entries(stream):
+            successors.setdefault(entry.previous, []).append(entry.checkpoint)
+            yield Evidence(stream, number, summarize_entry(entry))
+        # A backup need not be downloaded if an earlier one of its epoch and the entries around it say the same.
+        covered: set[Checkpoint] = set()
+        for backup in reversed(stream.backups):
+            checkpoint = backup.description.checkpoint
+            is_redundant = checkpoint in covered and checkpoint.hash in successors
+            is_redundant |= checkpoint in covered and _has_later_segment(stream, backup)
+            if not is_redundant and backup.path not in self._inventories and backup.path not in self.damaged:
+                print_message(f"comparing with {backup.path}")
+                with self._create_scratch() as scratch:
+                    self.unpack(backup, scratch)
+            if inventories := self._inventories.get(backup.path):
+                yield from (Evidence(stream, backup.number, inventory) for inventory in inventories)
+                _add_successors(checkpoint, successors, covered)
+
+    def read_entries(self, stream: Stream) -> Iterator[tuple[int, JournalEntry]]:
+        """Yield each journal entry in the readable segments of a stream, with its segment's number."""
+        if stream.directory is not None and stream.newest.start is not None:
+            try:
+                yield from contents.read_segments(SegmentStore(stream.directory, stream.newest.start.stream_key))
+            except (OSError, PeerUnavailable) as error:
+                raise build_target_error(self._source.target, error) from None
+
+    def unpack(self, backup: FoundBackup, scratch: Scratch) -> BackupSummary | None:
+        """Decrypt and verify a backup; return None if it is unusable."""
+        pieces = show_progress(_download(backup), lambda size: f"decrypted {size // _BYTES_PER_MEGABYTE} MB", len)
+        try:
+            manifest = encrypted_file.unpack_file(pieces, backup.opened, *scratch)
+        except Refusal as refusal:
+            self.damaged[backup.path] = str(refusal)
+            return None
+        try:
+            summary = commands.verify_unpacked_backup(manifest, scratch.directory)
+            self._inventories[backup.path] = contents.read_database(scratch.database, manifest.taken)
+        except OperatorError as error:
+            self.damaged[backup.path] = error.problem
+            return None
+        return summary
+
+
+def _has_later_segment(stream: Stream, backup: FoundBackup) -> bool:
+    """Whether the host shipped again after a backup, and had no change in between."""
+    last = stream.last_segment
+    if last is None or last.link.number <= backup.number:
+        return False
+    return last.segment.checkpoint == backup.description.checkpoint
+
+
+def _add_successors(
+    start: Checkpoint, successors: dict[bytes | None, list[Checkpoint]], covered: set[Checkpoint]
+) -> None:
+    remaining = [start]
+    while remaining:
+        checkpoint = remaining.pop()
+        if checkpoint not in covered and checkpoint.epoch == start.epoch:
+            covered.add(checkpoint)
+            remaining += successors.get(checkpoint.hash, ())
+
+
+def _download(backup: FoundBackup) -> Iterator[bytes]:
+    name = PurePosixPath(backup.path).name
+    try:
+        yield from backup.directory.download(name)
+    except (OSError, PeerUnavailable) as error:
+        try:
+            backup.directory.skip(name, error)
+        except (OSError, PeerUnavailable):
+            raise build_target_error(backup.path, error) from None
+        raise FormatError(str(error)) from None

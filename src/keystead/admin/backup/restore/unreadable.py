@@ -1,0 +1,67 @@
+"""Finds the files of a target that a restore could not read, and that may be newer than its result."""
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Final
+
+from keystead.admin.backup.commands import BACKUP_NAME_FORMAT
+from keystead.admin.backup.restore.survey import Stream, Survey
+from keystead.backup.state import full_files
+from keystead.backup.target.targets import format_segment_name
+
+_JOB_FILE_PATTERN: Final = re.compile(r"keystead-\w+\.(?P<domain>[0-9a-f]+)-[0-9]+\.age")
+
+
+def find_missing_end(survey: Survey, stream: Stream, uploaded: int = 0) -> Iterator[str]:
+    """Yield the signs that a host wrote more than its stream returns. It is known to have ``uploaded`` that segment."""
+    if stream.directory is None:
+        return
+    reached = 0 if stream.last_segment is None else stream.last_segment.link.number
+    expected = max(stream.last_number, uploaded, 1)
+    if reached < expected:
+        yield f"the newest changes are gone: {stream.id}/{format_segment_name(expected)} is missing, damaged or forged"
+    # A full backup can have changes that no segment before it has.
+    last_read = max(stream.newest.name, full_files.format_backup_name(reached, 0))
+    for path, reason in survey.rejected.items():
+        if path.startswith(stream.id) and path > f"{stream.id}/{last_read}":
+            yield f"{path} may have later changes: {reason}"
+
+
+def find_closed_directories(survey: Survey, stream: Stream, *, is_chosen: bool) -> dict[str, str]:
+    """Return a message for each directory that does not open, unless it is a predecessor or of another domain.
+
+    An operator who has chosen the stream has ruled out those that show no connection to it.
+    """
+    recorded = merge_predecessors(survey.streams)
+    messages = {}
+    for name, directory in survey.closed.items():
+        is_accounted_for = directory.last_number is not None and directory.last_number <= recorded.get(name, -1)
+        is_foreign = bool(directory.domains) and not stream.newest.domain.startswith(tuple(directory.domains))
+        is_successor = directory.predecessors.get(stream.id, -1) >= stream.last_number
+        if is_accounted_for or is_foreign:
+            continue
+        if is_successor or name in stream.newest.predecessors:
+            messages[name] = f"{name} {directory.reason}, and its host went on later"
+        elif not is_chosen:
+            messages[name] = (
+                f"{name} {directory.reason}, and may belong to a later host. "
+                f"If it is obsolete or belongs to another installation, add --backup {stream.path}"
+            )
+    return messages
+
+
+def find_later_job_files(unusable: Mapping[str, str], stream: Stream, name: str) -> Iterator[str]:
+    """Yield a message for each unusable backup of a job that was taken after the restored one, which has this name."""
+    if stream.newest.start is not None:
+        name = datetime.fromtimestamp(stream.end_time / 1000, UTC).strftime(BACKUP_NAME_FORMAT)
+    for path, reason in unusable.items():
+        match = _JOB_FILE_PATTERN.fullmatch(path)
+        is_related = stream.newest.domain.startswith(match["domain"]) if match else stream.newest.start is None
+        if "/" not in path and path > name and is_related:
+            yield f"{path} may have later changes: {reason}"
+
+
+def merge_predecessors(streams: list[Stream]) -> dict[str, int]:
+    """Return the last segment of each predecessor that one of these hosts has recorded."""
+    return dict(sorted(item for stream in streams for item in stream.newest.predecessors.items()))

@@ -1,0 +1,180 @@
+"""The rule of every restore: name what is known to exist and is not in the result.
+
+It compares IDs and digests of sealed records, so it needs no domain key (``spec/encrypted-backups.md``, section 5).
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from keystead.core import current_records, journal
+from keystead.core.current_records import NO_RECORD, Fingerprint, to_fingerprint
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.core.keys.metadata import PENDING_KEY_VERSION_NUMBER
+from keystead.primitives.digest import sha256
+
+WHOLE_KEY: Final = -1
+"""In place of a version number."""
+Material: TypeAlias = tuple[str, int]
+"""A key ID, and a version number or ``WHOLE_KEY``."""
+Record: TypeAlias = tuple[str, Fingerprint]
+"""A key ID, and one state of that key."""
+
+
+class Token(NamedTuple):
+    """One encryption of a key version."""
+
+    key_id: str
+    version: int
+    domain_key: bytes
+    fingerprint: Fingerprint
+
+
+class Inventory(msgspec.Struct, frozen=True, kw_only=True):
+    """What one database or one journal entry says about keys."""
+
+    checkpoint: Checkpoint
+    time: int
+    previous: bytes | None = None
+    """The hash of the entry before this one; None for a database."""
+    key_ids: Sequence[str] = ()
+    records: Sequence[Record] = ()
+    """In an entry, only those that change more than a key's last use or domain key."""
+    tokens: Sequence[Token] = ()
+    destroyed: Sequence[Material] = ()
+
+
+class Omissions(msgspec.Struct, frozen=True):
+    """What a result lacks."""
+
+    material: set[Material] = set()
+    changed_keys: set[str] = set()
+    """Keys that it has, but without some change, such as a revocation."""
+    uncertain: set[Material] = set()
+    """Earlier versions of its keys, whose destruction may be recorded in metadata that was not opened."""
+
+    def describe(self) -> list[str]:
+        """Return a name for each omission."""
+        incomplete_keys = {key_id for key_id, _ in self.material}
+        return [
+            *map(_describe_material, sorted(self.material)),
+            *(f"a change of key {key_id}" for key_id in sorted(self.changed_keys - incomplete_keys)),
+        ]
+
+    def describe_uncertain(self) -> list[str]:
+        """Return a name for each version that may be missing."""
+        return [f"{_describe_material(material)}, unless its owner deleted it" for material in sorted(self.uncertain)]
+
+
+def _describe_material(material: Material) -> str:
+    key_id, version = material
+    if version == WHOLE_KEY:
+        return f"key {key_id}"
+    if version == PENDING_KEY_VERSION_NUMBER:
+        return f"the pending material of key {key_id}"
+    return f"version {version} of key {key_id}"
+
+
+def build_token(key_id: str, version: int, domain_key: bytes, token: bytes) -> Token:
+    """Identify a key token without keeping its content."""
+    return Token(key_id, version, domain_key, to_fingerprint(sha256(token)))
+
+
+def summarize_entry(entry: JournalEntry) -> Inventory:
+    """Return the inventory of a journal entry."""
+    changes = entry.changes
+    keys = [key for content in changes for key in journal.list_key_changes(content)]
+    replacements = [found for content in changes for found in current_records.list_replacements(content)]
+    return Inventory(
+        checkpoint=entry.checkpoint,
+        time=entry.time,
+        previous=entry.previous,
+        key_ids=[key.key_id for key in keys],
+        records=[(found.key_id, found.new) for found in replacements if not found.keeps_state],
+        tokens=[build_token(key.key_id, one.version, one.domain_key, one.token) for key in keys for one in key.tokens],
+        destroyed=[
+            *((key.key_id, version) for key in keys for version in key.removed),
+            *((found.key_id, WHOLE_KEY) for found in replacements if found.new == NO_RECORD),
+        ],
+    )
+
+
+def trace_entries(end: Checkpoint, entries: Mapping[bytes, Inventory]) -> Iterator[Inventory]:
+    """Yield the journal entries that lead to a checkpoint, newest first, as far as they are known."""
+    entry = entries.get(end.hash)
+    # The limit ends a loop of entries that somebody has written into a database.
+    for _ in range(len(entries)):
+        if entry is None:
+            return
+        yield entry
+        entry = entries.get(entry.previous or b"")
+
+
+class RestoredKeys:
+    """The keys in the result of a restore, with all that the result is known to have gone through."""
+
+    def __init__(
+        self, database: Inventory, known: Sequence[Inventory], destroyed: Iterable[Material] | None = None
+    ) -> None:
+        """``destroyed`` is what the result's own metadata records as destroyed; None if that was not opened."""
+        self.database = database
+        self.key_ids = set(database.key_ids)
+        self._entries = {entry.checkpoint.hash: entry for entry in known if entry.previous is not None}
+        self.entries = list(trace_entries(database.checkpoint, self._entries))
+        self._hashes = {database.checkpoint.hash, *(entry.previous for entry in self.entries)}
+        self._domain_keys = {(token.key_id, token.version): token.domain_key for token in database.tokens}
+        past = [database, *filter(self.follows, known)]
+        self._past_tokens = {token for inventory in past for token in inventory.tokens}
+        self._past_records = {record for inventory in past for record in inventory.records}
+        self._destroyed = {material for inventory in past for material in inventory.destroyed}.union(destroyed or ())
+        self._is_metadata_known = destroyed is not None
+
+    def follows(self, inventory: Inventory) -> bool:
+        """Whether the result's journal has passed this point."""
+        point = inventory.checkpoint
+        if point.hash in self._hashes or not point.position:
+            return True
+        # Entries expire, so what came before all that are left can only be placed by its position and time.
+        oldest = (self.entries or [self.database])[-1].checkpoint
+        if point.position >= oldest.position - bool(self.entries):
+            return False
+        return point.epoch == oldest.epoch or max(point.epoch, inventory.time) <= oldest.epoch
+
+    def find_omissions(self, inventories: Iterable[Inventory]) -> Omissions:
+        """Return what these inventories have and the result lacks, unless its destruction is on record."""
+        found = Omissions()
+        for inventory in inventories:
+            absent = {(key_id, WHOLE_KEY) for key_id in inventory.key_ids if key_id not in self.key_ids}
+            found.material.update(absent - self._destroyed)
+            changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if self._is_alive(key_id)}
+            found.changed_keys.update(changed)
+            for token in inventory.tokens:
+                if self._is_alive(token.key_id):
+                    is_new = inventory.previous is not None and token.key_id in changed
+                    self._add_if_missing(token, found, is_new=is_new)
+        return found
+
+    def _is_alive(self, key_id: str) -> bool:
+        return key_id in self.key_ids and (key_id, WHOLE_KEY) not in self._destroyed
+
+    def _list_foreign_records(self, inventory: Inventory) -> set[Record]:
+        if self.follows(inventory):
+            return set()
+        # A database does not tell a use of a key from a change, so the entries that led to it count instead.
+        if inventory.previous is None:
+            entries = trace_entries(inventory.checkpoint, self._entries)
+            if any(self.follows(entry) or entry.previous in self._hashes for entry in entries):
+                return set()
+        return set(inventory.records) - self._past_records
+
+    def _add_if_missing(self, token: Token, found: Omissions, *, is_new: bool) -> None:
+        material = (token.key_id, token.version)
+        domain_key = self._domain_keys.get(material)
+        if token not in self._past_tokens:
+            # Two hosts that each rotate a key give the same number to different material.
+            is_other_material = token.version != 1 and (is_new or token.domain_key == domain_key)
+            if domain_key is None or is_other_material:
+                found.material.add(material)
+        elif domain_key is None and material not in self._destroyed and token.version != PENDING_KEY_VERSION_NUMBER:
+            (found.material if self._is_metadata_known else found.uncertain).add(material)

@@ -1,0 +1,121 @@
+"""Fetching a key from the backups brings back its current state, and no other."""
+
+from functools import partial
+
+import pytest
+
+from keystead.backup.state import continuous_files
+from keystead.core.current_records import NO_RECORD
+from keystead.core.domain.change_request import DropDomainKey
+from keystead.errors import ConflictError
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus
+from keystead.persistence import key_copies, sqlite
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_copy import build_copy_path
+from keystead.persistence.key_index import INDEX_SUFFIX, KeyIndex
+from tests.simulators import backup_host
+
+pytestmark = pytest.mark.slow
+site, host = backup_host.site, backup_host.host
+
+TABLES = ("keys", "key_tokens", "key_attachments", "aliases", "grant_retirers", "living_keys", "rolled_back_keys")
+
+
+def update_index(host):
+    path = build_copy_path(host.data / "coordinator/operator_key", host.domain.state.domain.hex())
+    index = KeyIndex(path.with_suffix(INDEX_SUFFIX))
+    host.run(index.add_entries(host.run(SqlJournal(host.database).read_durable_entries(None))))
+    host.run(index.close())
+
+
+def fetch(host, *keys, status=0):
+    words = ("backup", "fetch", *keys, "--recovery-key", "recovery.key", "--data", host.data)
+    return host.site.run_command(*words, status=status)
+
+
+def read_rows(host):
+    return [sorted(host.execute(f"SELECT * FROM {table}")) for table in TABLES]  # noqa: S608
+
+
+def test_a_missing_key_comes_back_whole_although_the_newest_backup_lacks_it(host):
+    key = host.first_key
+    host.call("CreateAlias", key, AliasName="alias/payroll")
+    host.call("RotateKeyOnDemand", key)
+    root = f"arn:aws:iam::{backup_host.ACCOUNT}:root"
+    for number in range(12):  # enough for the journal to record patches
+        host.call(
+            "CreateGrant",
+            key,
+            GranteePrincipal=root,
+            RetiringPrincipal=root,
+            Operations=["Decrypt"],
+            Name=f"{number:0200}",
+        )
+    host.ship()
+    min(host.stream.glob("*.segment")).unlink()  # so that only the first backup has the key
+    update_index(host)
+    before = read_rows(host)
+    host.delete_rows(key)
+    host.execute("INSERT INTO rolled_back_keys VALUES (?)", key)
+    host.back_up()
+    continuous_files.write_policy(host.data, host.policy)
+    assert fetch(host)["fetched"] == [key]
+    assert read_rows(host) == before
+    assert continuous_files.read_policy(host.data).order != host.policy.order
+    assert fetch(host, key)["fetched"] == []
+
+
+def test_a_rolled_back_key_gets_its_revocation_back_even_if_it_was_used_since(host):
+    (old,) = host.execute("SELECT head, head_hash FROM keys")
+    host.call("DisableKey", host.first_key)
+    before = read_rows(host)
+    host.execute("UPDATE keys SET head = ?, head_hash = ?", *old)
+    host.call("Encrypt", host.first_key, Plaintext="eA==")
+    host.ship()
+    update_index(host)
+    fetch(host, host.first_key)
+    assert read_rows(host) == before
+
+
+def test_a_record_from_before_the_last_change_is_not_fetched(host):
+    update_index(host)
+    host.call("DisableKey", host.first_key)
+    host.delete_rows(host.first_key)
+    assert fetch(host, host.first_key, status=ExitStatus.NOT_FOUND)["not_found"] == [host.first_key]
+    assert not host.execute("SELECT * FROM keys")
+
+
+def test_an_index_from_before_an_accepted_loss_is_not_used(host):
+    update_index(host)
+    host.delete_rows(host.first_key)
+    host.run(SqlJournal(host.database).start_epoch(host.clock.now()))
+    fetch(host, host.first_key, status=ExitStatus.REFUSED)
+
+
+def test_a_record_under_a_dropped_domain_key_is_not_fetched(host):
+    update_index(host)
+    host.delete_rows(host.first_key)
+    old = host.domain.replace_and_retire_domain_key()
+    host.domain.change(DropDomainKey(old, host.domain.collect_offers(old), ()))
+    for version in range(2, host.domain.state.version + 1):
+        host.domain.publish(HostDisk(host.data / "domain", public=True), version)
+    fetch(host, host.first_key, status=ExitStatus.NOT_FOUND)
+    assert "was dropped" in host.site.messages
+
+
+def test_a_forged_domain_stops_the_command(host):
+    backup_host.forge_domain(host.data)
+    fetch(host, status=ExitStatus.REFUSED)
+
+
+def test_rows_that_have_changed_in_the_meantime_are_not_replaced(site):
+    host = site.create_host()
+    with sqlite.open_read_only(host.data / "repository.sqlite") as connection:
+        whole = key_copies.read_key(connection, host.first_key)
+
+    async def put_back():
+        await host.database.write(partial(key_copies.put_key_back, whole, NO_RECORD))
+
+    with pytest.raises(ConflictError):
+        host.run(put_back())

@@ -1,0 +1,67 @@
+"""A backup is proved only if a confined process has opened every key."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from keystead.admin.backup.proof import prove_backup
+from keystead.bootstrap import backup_proof
+from keystead.core.backup.catalog import Proof
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.security_module.backup_proof import ProofInput, open_keys
+from tests.simulators import backup_host
+
+pytestmark = pytest.mark.slow
+site = backup_host.site
+
+
+def prove(host):
+    return prove_backup(host.data, host.domain.state.domain.hex())
+
+
+def test_a_missing_older_version_fails_the_proof(site):
+    host = site.create_host()
+    host.call("RotateKeyOnDemand", host.first_key)
+    assert prove(host).proof is Proof.PROVED
+    host.execute("DELETE FROM key_tokens WHERE version = 1")
+    result = prove(host)
+    assert (result.proof, result.unreadable) == (Proof.FAILED, [host.first_key])
+
+
+@pytest.mark.parametrize(
+    ("pattern", "expected"),
+    [("*/root-slot-*", Proof.CHECKED), ("authentication/*.sealed", Proof.FAILED), ("*/module.sealed", Proof.FAILED)],
+)
+def test_a_backup_without_some_secret_is_not_proved(site, pattern, expected):
+    host = site.create_host()
+    for file in host.data.glob(pattern):
+        file.unlink()
+    assert prove(host).proof is expected
+
+
+def test_the_record_of_another_key_does_not_count(site):
+    host = site.create_host()
+    documents = {path.name: path.read_bytes() for path in (host.data / "domain").iterdir()}
+    given = ProofInput(host.domain.state.domain, documents, {"module-1": host.domain.hosts[0].disk.snapshot()})
+    record = host.run(host.ports.reader.get_record(host.first_key))
+    output = open_keys(given, [(host.first_key, record), ("other", record)], SystemRandomness(), 0)
+    assert (output.opened, output.unreadable) == (1, ["other"])
+
+
+def test_the_process_is_confined_before_it_reads_a_secret():
+    def count_filters(process):
+        return int(re.search(r"Seccomp_filters:\s+(\d+)", Path(f"/proc/{process}/status").read_text())[1])
+
+    command = [sys.executable, "-m", "keystead", backup_proof.COMMAND]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+        try:
+            # This is more than a pipe holds, so the process is then reading, and waits for the last byte.
+            process.stdin.write(backup_proof.encode_frame(bytes(2**21))[:-1])
+            process.stdin.flush()
+            assert count_filters(process.pid) > count_filters("self")
+            assert re.search(r"Max open files\s+0\s+0", Path(f"/proc/{process.pid}/limits").read_text())
+        finally:
+            process.kill()
