@@ -1,5 +1,6 @@
 """Simultaneous requests to two storage services in front of one SeaweedFS lose nothing that was acknowledged."""
 
+import fcntl
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import partial
@@ -9,6 +10,7 @@ from uuid import uuid4
 import pytest
 from botocore.exceptions import ClientError
 
+from keystead.services.storage.write_locks import _compute_lock_number
 from tests.acceptance.s3_model.targets import NO_RETRIES
 from tests.acceptance.storage_process import running_storage
 from tests.effort import choose_repetitions
@@ -92,3 +94,27 @@ def test_a_retention_period_and_a_legal_hold_both_take_effect(clients):
         assert codes == ["", ""]
         found = first.head_object(**name)
         assert (found.get("ObjectLockMode"), found.get("ObjectLockLegalHoldStatus")) == ("COMPLIANCE", "ON")
+
+
+def test_requests_that_change_nothing_or_must_fail_do_not_wait_for_a_write(storage, clients):
+    s3 = clients[0]
+    locked, plain = create_bucket(s3, ObjectLockEnabledForBucket=True), create_bucket(s3)
+    s3.put_object(Bucket=plain, Key="a", Body=b"")
+    rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 10}}}
+    s3.put_object_lock_configuration(Bucket=locked, ObjectLockConfiguration=rule)
+    set_versioning = partial(s3.put_bucket_versioning, Bucket=locked)
+    expected = {
+        partial(set_versioning, VersioningConfiguration={"Status": "Enabled"}): "",
+        partial(set_versioning, VersioningConfiguration={"Status": "Suspended"}): "InvalidBucketState",
+        partial(set_versioning, VersioningConfiguration={"Status": "On"}): "MalformedXML",
+        partial(s3.put_object_lock_configuration, Bucket=locked, ObjectLockConfiguration=rule): "",
+        partial(s3.put_object_lock_configuration, Bucket=locked, ObjectLockConfiguration={}): "MalformedXML",
+        partial(s3.put_object_lock_configuration, Bucket=plain, ObjectLockConfiguration=rule): "InvalidBucketState",
+        partial(s3.delete_bucket, Bucket=plain): "BucketNotEmpty",
+    }
+    with next(storage.data.rglob("objects.lock")).open("rb") as locks:
+        for bucket in (locked, plain):  # as an upload on another service does
+            fcntl.lockf(locks, fcntl.LOCK_SH, 1, _compute_lock_number(bucket))
+        assert run_together(*expected) == list(expected.values())
+    s3.put_object_lock_configuration(Bucket=locked, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    assert "Rule" not in s3.get_object_lock_configuration(Bucket=locked)["ObjectLockConfiguration"]

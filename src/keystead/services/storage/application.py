@@ -20,6 +20,7 @@ from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.authorization import RequestAuthorizer
+from keystead.services.storage.bucket_changes import WHOLE_BUCKET_OPERATIONS
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.buckets import BucketHandler
 from keystead.services.storage.changes import ObjectMetadataHandler
@@ -188,13 +189,20 @@ class StorageApplication:
         started_at = self._clock.monotonic()
         request = await self._authorizer.authorize(received, http)
         handler = self._handlers.get(request.parsed.operation.name, self._default_handler)
+        if (would_change := WHOLE_BUCKET_OPERATIONS.get(request.parsed.operation.name)) is not None:
+            if self._is_stale(started_at):
+                request = await self._authorizer.reauthorize(request)
+            if not await would_change(self._store, request.parsed.target.bucket, request.document):
+                return Response()
         async with self._write_locks.hold(request) as has_waited:
-            # While a client delays its document, the bucket can be deleted, and created again by another account.
-            is_stale = self._clock.monotonic() - started_at > MAX_DECISION_AGE_SECONDS
-            if has_waited or (is_stale and http.method not in READ_METHODS):
+            if has_waited or (self._is_stale(started_at) and http.method not in READ_METHODS):
                 request = await self._authorizer.reauthorize(request)
             async with report_delete_marker(self._store, request), hide_missing_object(self._key_provider, request):
                 return await handler(request, http)
+
+    def _is_stale(self, authorized_at: float) -> bool:
+        # While a client delays its document, the bucket can be deleted, and created again by another account.
+        return self._clock.monotonic() - authorized_at > MAX_DECISION_AGE_SECONDS
 
     def _parse_request(self, http: BaseRequest) -> ReceivedRequest:
         """Parse an HTTP request; raises ServiceError."""

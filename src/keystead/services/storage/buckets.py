@@ -17,18 +17,18 @@ from keystead.core.objects.bucket_creation import (
 )
 from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.descriptions import parse_bucket_tags
-from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
+from keystead.core.objects.documents import XmlContent, encode_document
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.core.objects.lifecycle import (
     check_lifecycle_rules,
     translate_rules_for_client,
     translate_rules_for_object_store,
 )
-from keystead.core.objects.lock_validation import check_lock_configuration, check_versioning_configuration
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
 from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.bucket_changes import require_empty_bucket
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.ceph_lifecycle import (
     check_rules_can_be_applied,
@@ -65,8 +65,6 @@ _OBJECT_LOCK_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 _BODY_VALIDATOR_BY_OPERATION: Final[Mapping[str, Callable[[bytes], object]]] = {
     _PUT_LIFECYCLE_OPERATION: check_lifecycle_rules,
     "PutBucketTagging": parse_bucket_tags,
-    "PutBucketVersioning": check_versioning_configuration,
-    "PutObjectLockConfiguration": check_lock_configuration,
 }
 """By operation, a validator for documents that object stores would accept, or reject with another code than S3."""
 
@@ -156,8 +154,7 @@ class BucketHandler:
         """
         bucket = request.parsed.target.bucket
         decision = request.decision.request
-        if await self._has_versions(bucket):
-            raise ServiceError("BucketNotEmpty", "The bucket you tried to delete is not empty")
+        await require_empty_bucket(self._store, bucket)
         amendment_paths = await self._amendments.list_paths(request.parsed.target)
         uploads: set[str] = set()
         with suppress(ServiceError):  # if this fails, the daily cleanup finds the uploads' records
@@ -174,13 +171,6 @@ class BucketHandler:
             await delete_upload_records(self._store, digest)
         await self._release_name(decision.account, bucket)
         return Response(status=HTTPStatus.NO_CONTENT)
-
-    async def _has_versions(self, bucket: str) -> bool:
-        response, content = await self._store.read("GET", bucket, "versions&max-keys=1")
-        if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED):  # no bucket, or no versioning
-            return False
-        require_success(response, content)
-        return any(get_local_name(entry) in ("Version", "DeleteMarker") for entry in parse_document(content))
 
     async def list_buckets(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """List the buckets of the client's account."""

@@ -63,6 +63,7 @@ _STATUS_BY_ERROR_CODE: Final[Mapping[str, int]] = {
     "ConditionalRequestConflict": HTTPStatus.CONFLICT,
     "InternalError": HTTPStatus.INTERNAL_SERVER_ERROR,
     "InvalidAccessKeyId": HTTPStatus.FORBIDDEN,
+    "InvalidBucketState": HTTPStatus.CONFLICT,
     "InvalidObjectState": HTTPStatus.FORBIDDEN,
     "InvalidPartNumber": HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE,
     "InvalidRange": HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE,

@@ -15,6 +15,7 @@ from keystead.errors import RepositoryUnavailable, ServiceError
 from keystead.identifiers import Region
 from keystead.persistence.locks import LOCK_NUMBER_BITS, LockMode, LockTable
 from keystead.primitives.digest import sha256
+from keystead.services.storage.bucket_changes import WHOLE_BUCKET_OPERATIONS
 from keystead.services.storage.deletions import parse_deletions
 from keystead.services.storage.requests import AuthorizedRequest
 from keystead.services.storage.ttl_cache import CACHE_TTL_SECONDS
@@ -30,7 +31,6 @@ MAX_DECISION_AGE_SECONDS: Final = 0.5
 """A request that gets its locks later than this after its authorization began must be authorized again."""
 _DELETED_BUCKET_LOCK_SECONDS: Final = CACHE_TTL_SECONDS + MAX_DECISION_AGE_SECONDS
 """A deleted bucket stays locked until no service can authorize a write with a cached copy of its record."""
-_WHOLE_BUCKET_OPERATIONS: Final = ("DeleteBucket", "PutBucketVersioning", "PutObjectLockConfiguration")
 _PARALLEL_OPERATIONS: Final = ("CreateMultipartUpload", "UploadPart", "UploadPartCopy")
 _OBJECT_LOCK_OPERATIONS: Final = ("PutObjectLegalHold", "PutObjectRetention")
 
@@ -41,7 +41,7 @@ class _Claim:
     def __init__(self, request: AuthorizedRequest) -> None:
         operation = request.parsed.operation.name
         bucket = request.parsed.target.bucket
-        is_whole_bucket = operation in _WHOLE_BUCKET_OPERATIONS
+        is_whole_bucket = operation in WHOLE_BUCKET_OPERATIONS
         is_conditional = any(name in request.parsed.headers for name in CONDITIONAL_WRITE_HEADERS)
         # The empty key stands for the bucket's settings.
         keys = [request.parsed.target.key]
@@ -56,6 +56,7 @@ class _Claim:
         self.max_wait_seconds = MAX_BUCKET_WAIT_SECONDS if is_whole_bucket else MAX_OBJECT_WAIT_SECONDS
         self.needs_all_hosts = is_whole_bucket or is_conditional or operation in _OBJECT_LOCK_OPERATIONS
         """Whether the request is refused while other hosts cannot be excluded."""
+        self.is_whole_bucket = is_whole_bucket
         self.has_waited = False
         self.is_running = True
         self.releases = ExitStack()
@@ -107,6 +108,8 @@ class WriteLockManager:
 
     async def _acquire(self, claim: _Claim, region: Region, on_loss: Callable[[], None]) -> None:
         try:
+            if claim.is_whole_bucket:
+                await self._wait_for_running_requests(claim)
             async with asyncio.timeout(claim.max_wait_seconds):
                 await self._acquire_in_process(claim)
                 for table in (self._host, self._databases.get(region)):
@@ -123,6 +126,14 @@ class WriteLockManager:
                 raise ServiceError(
                     "ServiceUnavailable", "This request needs a lock in the database, which has no primary. Try again."
                 ) from None
+
+    async def _wait_for_running_requests(self, claim: _Claim) -> None:
+        """Wait outside the queue, so that a request that times out behind a slow upload has stopped no other write."""
+        running = [other.ended for number in claim.locks for other in self._claims_by_lock.get(number, ())]
+        async with asyncio.timeout(claim.max_wait_seconds):
+            for ended in running:
+                claim.has_waited = True
+                await ended.wait()
 
     async def _acquire_in_process(self, claim: _Claim) -> None:
         """Wait for the conflicting requests that arrived earlier."""

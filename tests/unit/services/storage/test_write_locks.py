@@ -21,7 +21,12 @@ from tests.unit.services.storage.test_objects import CONTENT, run_with_installat
 
 WHOLE_BUCKET_OPERATIONS = {"DeleteBucket", "PutBucketVersioning", "PutObjectLockConfiguration"}
 PARALLEL_OPERATIONS = {"CreateMultipartUpload", "UploadPart", "UploadPartCopy"}
-VERSIONING = ("PUT", "/bucket?versioning", {}, encode_document("VersioningConfiguration", {"Status": "Enabled"}))
+VERSIONING = ("PUT", "/bucket?versioning", {}, encode_document("VersioningConfiguration", {"Status": "Suspended"}))
+DOCUMENT_BY_SUBRESOURCE = {
+    "tagging": b"<Tagging><TagSet/></Tagging>",
+    "versioning": VERSIONING[3],
+    "object-lock": encode_document("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}),
+}
 
 
 class PausingStore(SimObjectStore):
@@ -39,6 +44,8 @@ class PausingStore(SimObjectStore):
             await self.resume.wait()
         if (method, name) == ("HEAD", "bucket"):  # confirms DeleteBucket
             return StoreResponse(404)
+        if (method, query) == ("GET", "versioning"):
+            return StoreResponse(200, content=encode_document("VersioningConfiguration", {"Status": "Enabled"}))
         return await super()._send(pool, method, name, query, headers, body)
 
 
@@ -87,7 +94,7 @@ async def list_blocked_operations(one, key):
     for route, operation in OPERATIONS.items():
         method, target, headers, body = build_request(route, key)
         if operation.name.startswith("Put"):
-            body = b"<Tagging><TagSet/></Tagging>" if route[2] == "tagging" else b"<Empty/>"
+            body = DOCUMENT_BY_SUBRESOURCE.get(route[2], b"<Empty/>")
         if b"kept writing" in (await one.call(method, target, headers, body)).content:
             blocked.add(operation.name)
     return blocked
@@ -139,6 +146,21 @@ def test_writes_and_deletions_take_turns(share_locks, first, second, is_conditio
     run_with_installation(scenario)
 
 
+def test_a_change_of_versioning_stops_no_writer_while_it_waits_for_a_slow_upload_of_its_process():
+    async def scenario(one):
+        manager = one.create_lock_manager()
+        one.create_lock_manager = lambda: manager
+        stalled = await start_paused(one, one.call("PUT", "/bucket/old"))
+        versioning = await start_waiting(one.call(*VERSIONING))
+        assert (await one.call("PUT", "/bucket/other")).status == 200
+        assert not versioning.done()
+        one.store.resume.set()
+        assert (await stalled).status == (await versioning).status == 200
+
+    run_with_installation(scenario)
+
+
+@pytest.mark.parametrize("share_locks", ["several processes"], indirect=True)
 def test_new_writers_queue_behind_a_change_of_versioning_and_outlast_its_wait(share_locks):
     async def scenario(one):
         share_locks(one)
@@ -180,7 +202,8 @@ def test_a_write_with_the_cached_record_of_a_deleted_bucket_is_refused(share_loc
     run_guarded(scenario)
 
 
-def test_a_change_whose_document_arrives_after_the_deletion_of_its_bucket_is_refused(monkeypatch):
+@pytest.mark.parametrize("subresource", ["versioning", "object-lock"])
+def test_a_change_whose_document_arrives_after_the_deletion_of_its_bucket_is_refused(monkeypatch, subresource):
     async def scenario(one):
         read = RequestBody.read
 
@@ -190,7 +213,9 @@ def test_a_change_whose_document_arrives_after_the_deletion_of_its_bucket_is_ref
             return await read(body, max_bytes)
 
         monkeypatch.setattr(RequestBody, "read", read_late)
-        response = await one.call_as(one.root, "PUT", "/bucket?versioning=", body=VERSIONING[3])
+        response = await one.call_as(
+            one.root, "PUT", f"/bucket?{subresource}=", body=DOCUMENT_BY_SUBRESOURCE[subresource]
+        )
         assert one.list_writes() == []
         assert get_error_code(response) == "NoSuchBucket"
 
