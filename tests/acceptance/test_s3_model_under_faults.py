@@ -1,6 +1,9 @@
 """Random histories with concurrent clients and kills, on the embedded object store and on Ceph's gateway."""
 
-from contextlib import closing, suppress
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from random import Random
 from threading import Event
@@ -9,6 +12,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.services.storage import stored_listings
+from tests.acceptance.interrupted_uploads import EARLIER_CONTENT, Upload
 from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.client import BucketClient, Request
 from tests.acceptance.s3_model.documents import generate_configuration, list_invalid_requests
@@ -22,6 +26,8 @@ from tests.acceptance.s3_model.targets import (
     NO_RETRIES,
     create_backend,
     create_target,
+    delete_all_but_current,
+    reclaim_space,
     stranding_new_version,
 )
 from tests.acceptance.service import running_keystead
@@ -163,9 +169,10 @@ def test_killed_storage_service(target, process):
     run_histories(target, choose_repetitions(3, 30), restarts=[restart])
 
 
-@pytest.mark.parametrize("store", [SEAWEEDFS])
-def test_killed_object_store(installation, target):
-    s3 = target.client.s3
+@pytest.fixture(scope="module")
+def restart_store(installation):
+    """Return a function that kills the store once ``wait`` has returned, and returns when the store works again."""
+    s3 = installation.create_s3_client(retries=NO_RETRIES)
     s3.create_bucket(Bucket="probe")
     s3.put_object(Bucket="probe", Key="before", Body=b"readable")
 
@@ -175,14 +182,51 @@ def test_killed_object_store(installation, target):
             return s3.get_object(Bucket="probe", Key="before")["Body"].read()
         return False
 
-    def restart(delay_seconds):
+    def restart(wait):
         weed = installation.find_object_store()
-        Event().wait(delay_seconds)
+        wait()
         weed.kill()
         installation.wait_for_line("object-store ended")
         poll_until(is_usable, "the object store")
 
+    return restart
+
+
+@pytest.mark.parametrize("store", [SEAWEEDFS])
+def test_killed_object_store(target, restart_store):
+    def restart(delay_seconds):
+        restart_store(partial(Event().wait, delay_seconds))
+
     run_histories(target, choose_repetitions(2, 10), restarts=[restart])
+
+
+@pytest.mark.parametrize(
+    "versioning", [("", ""), ("Enabled", ""), ("", "Enabled"), ("Enabled", "Suspended")], ids="-".join
+)
+def test_a_completion_is_retried_after_the_store_was_killed_during_it(installation, restart_store, versioning):
+    def complete_until_version_is_stored(upload, pool):
+        store = installation.find_object_store().pid
+        with ExitStack() as files:
+            paths = installation.data.glob("object-store/objects/names/*/*.log")
+            logs = [files.enter_context(path.open("rb", buffering=0)) for path in paths]
+            for log in logs:
+                log.read()
+            pending = pool.submit(upload.complete)
+            while not pending.done() and b"X-Seaweedfs-Upload-Id" not in b"".join(log.read() for log in logs):
+                Event().wait(0.0001)
+            os.kill(store, signal.SIGSTOP)  # its next step takes less than a millisecond
+
+    for _ in range(choose_repetitions(3, 6)):
+        upload = Upload(installation, *versioning)
+        with ThreadPoolExecutor(1) as pool:
+            restart_store(partial(complete_until_version_is_stored, upload, pool))
+        expected = EARLIER_CONTENT
+        with suppress(upload.s3.exceptions.NoSuchUpload):
+            upload.complete()
+            expected = upload.content
+        delete_all_but_current(upload.s3, upload.bucket)
+        reclaim_space(installation)
+        assert upload.read() == expected
 
 
 WRITE, DELETION = Request("put_object", {"Key": "a", "Body": b"failed"}), Request("delete_object", {"Key": "a"})
@@ -210,6 +254,7 @@ def test_a_stranded_version_joins_the_history_at_the_next_write(installation, ta
     history = strand_version(installation, target, interrupted, is_over_null=is_over_null)
     history.resolve_unknown_outcome(interrupted)
     assert len(history.model.get_versions("a")) == 3
+    history.read_after_cleanup()
     history.finish()
 
 

@@ -14,6 +14,7 @@ from keystead.backup.full.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.object_cleanup import Backend
+from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
 from tests.cluster.control_plane import poll_until
 from tests.forking.programs import allow_forked_services
@@ -47,6 +48,7 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
     with allow_forked_services(), running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
         assert service.find_object_store().cmdline()[0] == str(supplied)
         client = service.create_s3_client(retries=RESTART_RETRIES)
+        reclaim_space(service)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
     assert found == [b"before", b"after"]
 

@@ -32,6 +32,7 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
+from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, run_keystead_command
 from tests.acceptance.test_principals import run_principal_command
 
@@ -591,6 +592,7 @@ def test_an_upload_survives_the_death_of_the_service(storage, bucket):
     expected = sum(map(len, parts))
     first, second = (client.complete_multipart_upload(**where, **listed, MpuObjectSize=expected) for _ in range(2))
     assert first["ETag"] == second["ETag"]
+    reclaim_space(storage)
     assert client.get_object(Bucket=bucket, Key="key")["Body"].read() == b"".join(parts)
 
 

@@ -21,6 +21,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
+from tests.acceptance.s3_model.targets import delete_all_but_current, reclaim_space
 from tests.acceptance.service import Service, running_keystead
 from tests.effort import choose_repetitions, use_random_seed
 
@@ -118,6 +119,11 @@ class Writer:
                 return [(key, response["VersionId"], content)]
         return []
 
+    def delete_noncurrent_versions(self, client: Any) -> None:
+        """Leave only the current objects."""
+        delete_all_but_current(client, self._bucket)
+        self._versions.clear()
+
     def verify(self, client: Any) -> None:
         """Check objects, versions and the listing against what was acknowledged."""
         for key, allowed in self._allowed.items():
@@ -187,6 +193,10 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
                     (writer.verify if cut else writer.create_bucket)(service.create_s3_client())
                 cut_power_under_load(service, disk, writers, random.randint(20, 80))
         with disk.mount(), running_keystead(data, *OPTIONS) as service:
+            for writer in writers:
+                writer.verify(service.create_s3_client())
+                writer.delete_noncurrent_versions(service.create_s3_client())
+            reclaim_space(service)
             for writer in writers:
                 writer.verify(service.create_s3_client())
     assert "bytes expected" not in (data / "logs" / "object-store.log").read_text(), "a volume became read-only"

@@ -5,10 +5,12 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import JsonOption
+from keystead.cli.options import DataOption, JsonOption
+from keystead.errors import UsageError
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(
-    name="objects", help="Rewrap or decrypt stored objects, and check an object store.", no_args_is_help=True
+    name="objects", help="Rewrap or decrypt stored objects, and check or repair an object store.", no_args_is_help=True
 )
 
 
@@ -79,3 +81,35 @@ def check_store(
     from keystead.admin.objects.store_check.command import check_store
 
     raise typer.Exit(check_store(object_store, load_request_signer(credentials, region), as_json=as_json))
+
+
+@app.command()
+def repair(
+    *,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    object_store: Annotated[
+        str, typer.Option(metavar="URL", help="Your own SeaweedFS. Default: the one in the data directory.")
+    ] = "",
+    credentials: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="File with the store's access key ID and secret access key, one per line."),
+    ] = None,
+    region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
+    filer: Annotated[str, typer.Option(metavar="URL", help="URL or Unix socket of your own SeaweedFS's filer.")] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only report what needs repair.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Find and repair versions that share their content in SeaweedFS, so that deleting one would destroy the other."""
+    from keystead.host.object_store import require_packages
+
+    require_packages()
+    from keystead.admin.objects.repair import repair_embedded_store, repair_store
+
+    if not (object_store or credentials or filer):
+        raise typer.Exit(repair_embedded_store(data, is_dry_run=dry_run, as_json=as_json))
+    if not object_store or credentials is None or not (filer or dry_run):
+        raise UsageError(
+            "the options for your own object store are incomplete",
+            "pass --object-store, --credentials, and either --filer or --dry-run",
+        )
+    raise typer.Exit(repair_store(object_store, credentials, region, filer, is_dry_run=dry_run, as_json=as_json))

@@ -132,6 +132,17 @@ def load_request_signer(file: Path, region: str) -> Signer:
     return Signer(access_key_id, secret, region)
 
 
+def find_embedded_store_url(data: Path) -> str:
+    """Return the S3 endpoint that the object store of a data directory used last; raises NotFoundError."""
+    try:
+        ports = msgspec.json.decode((data / OBJECT_STORE_DIRECTORY / _PORTS_FILE).read_bytes(), type=list[int])
+        return f"http://{_LOOPBACK_ADDRESS}:{ports[_PORT_OPTIONS.index('s3.port')]}"
+    except (OSError, IndexError, msgspec.DecodeError):
+        raise NotFoundError(
+            f"cannot find an object store in {data}", "check --data, or name your own store with --object-store"
+        ) from None
+
+
 def get_free_capacity(directory: Path) -> int:
     """Return the free bytes on the file system that contains ``directory``, minus the reserved space."""
     disk = shutil.disk_usage(directory)

@@ -230,6 +230,16 @@ class History:
         store_limits.expire(self.model, expired, {key: version_id for key, version_id, latest in markers if latest})
         self.call("list_object_versions")
 
+    def read_after_cleanup(self) -> None:
+        """Delete uploads and noncurrent versions, and reclaim their space. Content that they shared is then missing."""
+        self._choose([[]], self._observe(set(self.model.objects)))
+        self._abort_uploads()
+        for key, versions in deepcopy(self.model.objects).items():
+            for version in versions[1:]:
+                self.call("delete_object", Key=key, VersionId=version.id)
+        self._target.reclaim_space()
+        self._choose([[]], self._observe(set(self.model.objects)))
+
     def finish(self) -> None:
         """Read everything. Then delete what is not locked, and the bucket if that is all."""
         self.call("get_bucket_versioning")

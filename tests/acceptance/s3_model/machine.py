@@ -102,6 +102,8 @@ class BucketMachine(RuleBasedStateMachine):
         if self._history is not None:
             try:
                 if not self._has_failed:
+                    if self._restarts:
+                        self._history.read_after_cleanup()
                     self._history.finish()
             finally:
                 self._history.close()

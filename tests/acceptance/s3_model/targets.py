@@ -5,7 +5,7 @@ import subprocess
 import time
 import tomllib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,6 +17,7 @@ from tests.acceptance.radosgw import Gateway
 from tests.acceptance.s3_model.client import BucketClient
 from tests.acceptance.s3_model.store_limits import RADOSGW, SEAWEEDFS
 from tests.acceptance.service import Service
+from tests.cluster.control_plane import poll_until
 
 NO_RETRIES = {"total_max_attempts": 1}
 
@@ -33,6 +34,8 @@ class Target:
     """Makes everything in a bucket at least this many days older, as the store's lifecycle rules count them."""
     list_records: Callable[[], set[str]]
     """Returns the names of the storage service's own records in the store."""
+    reclaim_space: Callable[[], None] = lambda: None
+    """Has SeaweedFS erase deleted content, which it serves until then."""
 
 
 def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> Target:
@@ -51,7 +54,9 @@ def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> 
             RADOSGW, client, default_key, kms_keys, gateway.apply_lifecycle_rules, gateway.age_bucket, list_records
         )
     apply_rules, age_bucket = partial(run_embedded_maintenance, service), partial(age_embedded_bucket, service)
-    return Target(SEAWEEDFS, client, default_key, kms_keys, apply_rules, age_bucket, list_records)
+    return Target(
+        SEAWEEDFS, client, default_key, kms_keys, apply_rules, age_bucket, list_records, partial(reclaim_space, service)
+    )
 
 
 def create_backend(service: Service, gateway: Gateway | None) -> Backend:
@@ -65,6 +70,58 @@ def run_embedded_maintenance(service: Service) -> None:
     """Run the commands that the embedded SeaweedFS runs once an hour, which apply the lifecycle rules."""
     settings = tomllib.loads((service.data / "object-store" / "master.toml").read_text())
     _run_weed_shell(service, settings["master"]["maintenance"]["scripts"])
+
+
+def delete_all_but_current(s3: Any, bucket: str) -> None:
+    """Delete a bucket's noncurrent versions and unfinished uploads, as lifecycle rules would."""
+    listing = s3.list_object_versions(Bucket=bucket)
+    # Newest first, because deleting an older version would make a stranded one current.
+    entries = [*listing.get("Versions", ()), *listing.get("DeleteMarkers", ())]
+    for version in sorted(entries, key=lambda entry: entry["VersionId"]):
+        if not version["IsLatest"]:
+            s3.delete_object(Bucket=bucket, Key=version["Key"], VersionId=version["VersionId"])
+    for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", ()):
+        with suppress(s3.exceptions.NoSuchUpload):  # its creation was interrupted
+            s3.abort_multipart_upload(Bucket=bucket, Key=upload["Key"], UploadId=upload["UploadId"])
+
+
+def reclaim_space(service: Service) -> None:
+    """Have SeaweedFS erase deleted content. It queues deletions, so an object that is deleted last shows the end."""
+    store, bucket, content = create_backend(service, None).client, f"last-{uuid4().hex}", uuid4().bytes
+    store.create_bucket(Bucket=bucket)
+    store.put_object(Bucket=bucket, Key="last", Body=content)
+    (volume,) = [file for file in _list_volumes(service, bucket) if content in file.read_bytes()]
+    size = volume.stat().st_size
+    store.delete_object(Bucket=bucket, Key="last")
+    poll_until(lambda: volume.stat().st_size != size, "the queue of deletions")
+
+    def vacuum() -> bool:
+        _run_weed_shell(service, "lock\nvolume.vacuum -garbageThreshold 0.000000001\nunlock\n")
+        return content not in volume.read_bytes()
+
+    poll_until(vacuum, "the compaction of volumes")
+    store.delete_bucket(Bucket=bucket)
+
+
+@contextmanager
+def unmounted_volumes(service: Service, bucket: str) -> Iterator[None]:
+    """Take the content of a bucket away from SeaweedFS within the block."""
+    *_, port, grpc_port = json.loads((service.data / "object-store" / "ports.json").read_text())
+    numbers = [file.stem.rpartition("_")[2] for file in _list_volumes(service, bucket)]
+
+    def run(action: str) -> None:
+        lines = [f"volume.{action} -node 127.0.0.1:{port}.{grpc_port} -volumeId {number}" for number in numbers]
+        _run_weed_shell(service, "\n".join(("lock", *lines, "unlock", "")))
+
+    run("unmount")
+    try:
+        yield
+    finally:
+        run("mount")
+
+
+def _list_volumes(service: Service, bucket: str) -> list[Path]:
+    return list((service.data / "object-store" / "objects").glob(f"{bucket}_*.dat"))
 
 
 def age_embedded_bucket(service: Service, bucket: str, days: int) -> None:

@@ -105,6 +105,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
         ("s3://documents/plans", "plans", "--object-store", "http://127.0.0.1", "--credentials", "none"),
         ExitStatus.FAILED,
     ),
+    "objects repair": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "objects rewrap": (("documents",), ExitStatus.USAGE),
     "usage": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "serve": (("module", "--config", "none.toml"), ExitStatus.FAILED),

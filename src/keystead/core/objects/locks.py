@@ -19,3 +19,13 @@ def is_locked(headers: Mapping[str, str], now: int) -> bool:
     except ValueError:
         return True
     return until.tzinfo is None or until.timestamp() * 1000 > now
+
+
+def has_stronger_lock(headers: Mapping[str, str], other: Mapping[str, str], now: int) -> bool:
+    """Whether Object Lock protects a version in a way in which it does not protect another of the same store."""
+    hold, mode, until = (f"x-amz-object-lock-{name}" for name in ("legal-hold", "mode", "retain-until-date"))
+    return is_locked(headers, now) and (
+        (headers.get(hold) == "ON" and other.get(hold) != "ON")
+        or (headers.get(mode) == "COMPLIANCE" and other.get(mode) != "COMPLIANCE")
+        or headers.get(until, "") > other.get(until, "")
+    )

@@ -23,6 +23,7 @@ from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.part_records import gather_in_batches
 from keystead.services.storage.remnants import remove_empty_object_left_by_ceph
 from keystead.services.storage.responses import convert_etags_for_object_store, extract_object_headers
+from keystead.services.storage.shared_content import find_destructive_deletions
 from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
 from keystead.services.storage.versions import (
@@ -169,7 +170,20 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> 
             plan.accepted.append(_adapt_deletion_to_suspended_versioning(deletion, stack) if is_suspended else deletion)
         except ServiceError as error:
             plan.rejected.append((name, error))
+    await _reject_deletions_of_shared_content(store, plan)
     return plan
+
+
+async def _reject_deletions_of_shared_content(store: ObjectStore, plan: _DeletionPlan) -> None:
+    names_by_key: defaultdict[str, list[ObjectName]] = defaultdict(list)
+    for deletion in plan.accepted:
+        if deletion.name.version and plan.stacks.get(deletion.name.key, _EMPTY_VERSION_LIST).versions:
+            names_by_key[deletion.name.key].append(deletion.name)
+    find = partial(find_destructive_deletions, store, is_conditional=any(deletion.etag for deletion in plan.accepted))
+    results = await gather_in_batches([partial(find, names) for names in names_by_key.values()])
+    errors = {name: error for result in results for name, error in result.items()}
+    plan.rejected += errors.items()
+    plan.accepted = [deletion for deletion in plan.accepted if deletion.name not in errors]
 
 
 def _adapt_deletion_to_suspended_versioning(deletion: Deletion, stack: ObjectVersions) -> Deletion:

@@ -58,6 +58,14 @@ class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
         """Whether deleting the object needs a delete marker, because another version would otherwise be current."""
         return not self.has_null_delete_marker and any(not version.is_delete_marker for version in self.versions[:1])
 
+    def is_stranded(self, version_id: str) -> bool:
+        """Whether this version was written last, but the store died before it made the version current."""
+        if not self.versions or self.has_null_delete_marker:
+            return False
+        newest = self.versions[0]
+        is_null_newer = self.null_modified is not None and self.null_modified > newest.modified
+        return newest.id == version_id and not newest.is_latest and not is_null_newer
+
     def check_deletion(self, version_id: str, deleted_together: Collection[str]) -> None:
         """Reject a deletion after which SeaweedFS would treat the wrong version of the object as the current one.
 

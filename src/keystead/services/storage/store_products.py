@@ -26,3 +26,9 @@ def detect_object_store_product(headers: Mapping[str, str]) -> ObjectStoreSoftwa
     if _CEPH_REQUEST_ID_PATTERN.fullmatch(headers.get("x-amz-request-id", "")):
         return ObjectStoreSoftware.CEPH
     return ObjectStoreSoftware.OTHER
+
+
+def parse_seaweedfs_version(headers: Mapping[str, str]) -> tuple[int, int]:
+    """Return the version of the SeaweedFS that sent a response, or zeros if the response does not say."""
+    found = re.search(r" ([0-9]{1,4})\.([0-9]{1,4})\b", headers.get("Server", ""))
+    return (0, 0) if found is None else (int(found[1]), int(found[2]))

@@ -27,6 +27,7 @@ from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
 from keystead.services.storage.amendments import AmendmentStore, DamagedAmendment
+from keystead.services.storage.lost_content import send_read
 from keystead.services.storage.object_store import (
     ObjectStore,
     StoreError,
@@ -158,8 +159,8 @@ class ObjectReader:
         failures.
         """
         for _ in range(_MAX_CONFLICT_ATTEMPTS):
-            response = await self._store.send(
-                method, build_object_path(name), build_query_string_for_object(name), conditions
+            response = await send_read(
+                self._store, method, build_object_path(name), build_query_string_for_object(name), conditions
             )
             if response.status != HTTPStatus.OK:
                 require_success(response, await read_body(response))
@@ -291,8 +292,12 @@ class ObjectReader:
         # A version with an ID is never replaced, and SeaweedFS 4.18 would test the condition on the current version.
         if stored_object.name.version in ("", "null"):
             headers["if-match"] = stored_object.etag
-        response = await self._store.send(
-            "GET", build_object_path(stored_object.name), build_query_string_for_object(stored_object.name), headers
+        response = await send_read(
+            self._store,
+            "GET",
+            build_object_path(stored_object.name),
+            build_query_string_for_object(stored_object.name),
+            headers,
         )
         if response.status != HTTPStatus.PARTIAL_CONTENT:
             body = await read_body(response)

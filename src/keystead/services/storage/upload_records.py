@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from keystead.core.objects.requests import SYSTEM_BUCKET
+from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error, quote_name
 from keystead.services.storage.part_records import gather_in_batches
@@ -12,6 +12,7 @@ from keystead.services.storage.stored_listings import (
     ObjectStoreListing,
     iter_object_listing_pages,
 )
+from keystead.services.storage.stored_objects import build_object_path
 
 UPLOADS_PREFIX: Final = "uploads/"
 """The prefix of upload records in the service's own bucket.
@@ -27,6 +28,11 @@ def hash_upload_path_and_id(stored_path: str, upload_id: str) -> str:
     the upload through another bucket.
     """
     return sha256(f"{stored_path}?{upload_id}".encode()).hex()
+
+
+def build_upload_record_path(target: ObjectName, upload: str) -> str:
+    """Return the path of the record that holds an upload's encrypted data key. Its other records add a suffix."""
+    return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload_path_and_id(build_object_path(target), upload)}"
 
 
 async def list_hashed_upload_ids(store: ObjectStore, bucket: str) -> set[str]:

@@ -18,7 +18,7 @@ import msgspec
 from aiohttp.web import BaseRequest, Response
 
 from keystead.core.objects import layout
-from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata, decode_envelope
+from keystead.core.objects.data_keys import EnvelopeMetadata, decode_envelope
 from keystead.core.objects.descriptions import parse_object_metadata_headers
 from keystead.core.objects.documents import encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import OBJECT_SIZE_HEADER
@@ -32,6 +32,7 @@ from keystead.services.storage import streams
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.bucket_records import COMPLETED_UPLOADS_PREFIX
 from keystead.services.storage.checksums import PartChecksums, extract_checksums
+from keystead.services.storage.completions import CompletionGuard
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.envelopes import EnvelopeBuilder
 from keystead.services.storage.object_store import ObjectStore, quote_name, require_success
@@ -47,7 +48,12 @@ from keystead.services.storage.responses import (
 )
 from keystead.services.storage.stored_objects import ObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.transfers import TransferLimiter
-from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload_path_and_id
+from keystead.services.storage.upload_records import (
+    build_upload_record_path,
+    delete_upload_records,
+    hash_upload_path_and_id,
+)
+from keystead.services.storage.versions import VERSION_HEADER
 from keystead.services.storage.writes import (
     check_new_upload,
     check_upload_completion_conditions,
@@ -104,7 +110,7 @@ class MultipartUploadHandler:
         response, response_body = await self._store.read("POST", build_object_path(target), "uploads", headers)
         require_success(response, response_body)
         upload = parse_document(response_body).findtext("{*}UploadId") or ""
-        await self._store.put(_build_data_key_path(target, upload), envelope.encode().encode())
+        await self._store.put(build_upload_record_path(target, upload), envelope.encode().encode())
         result = encode_document(
             "InitiateMultipartUploadResult", {"Bucket": target.bucket, "Key": target.key, "UploadId": upload}
         )
@@ -191,25 +197,18 @@ class MultipartUploadHandler:
             with key:
                 object_etag, store_headers = await self._complete_in_store(request, envelope, listed, checksums, key)
         except ServiceError:
-            object_etag, store_headers = await self._find_etag_of_completed_upload(target, envelope), {}
-            if not object_etag:
+            # This request or an earlier one may have taken effect, although its response never arrived.
+            current = await CompletionGuard(self._store, target, upload, envelope.encode()).recover(
+                _format_part_list(listed)
+            )
+            if "ETag" not in current:
                 raise
+            object_etag, store_headers = current["ETag"], select_headers(current, (VERSION_HEADER,))
         await self._store.put(_build_completion_record_path(target, upload), object_etag.encode())
         await self._delete_records(target, upload)
         return _build_completion_response(
             http, target, object_etag, {**store_headers, **build_encryption_headers(envelope.data_key.key_arn)}
         )
-
-    async def _find_etag_of_completed_upload(self, target: ObjectName, envelope: EnvelopeMetadata) -> str:
-        """Return the object's ETag if this upload has already been completed, or else an empty string.
-
-        This covers a retry after a service completed the upload in the object store but crashed before it saved the
-        ETag.
-        """
-        response = await self._store.send("HEAD", build_object_path(target))
-        response.close()
-        is_same = response.headers.get(ENVELOPE_HEADER) == envelope.encode()
-        return response.headers.get("ETag", "") if is_same else ""
 
     async def _complete_in_store(
         self,
@@ -223,6 +222,8 @@ class MultipartUploadHandler:
         target, upload = request.parsed.target, _require_upload_id(request)
         check_upload_completion_conditions(self._store, request.parsed.headers)
         sizes = await self._list_part_sizes(target, upload)
+        guard = CompletionGuard(self._store, target, upload, envelope.encode())
+        await guard.require_first_attempt(has_unlisted_parts=bool(sizes.keys() - set(listed)))
         short_part, _ = await self._store.get(_build_part_record_path(target, upload, listed[-1]))
         if short_part:
             sizes[listed[-1]] = len(short_part)
@@ -249,9 +250,11 @@ class MultipartUploadHandler:
         stored_parts = [*(listed[:-1] if short_part else listed), last]
         complete = _format_part_list(stored_parts)
         conditions = select_headers(request.parsed.headers, ("if-match", "if-none-match"))
+        await guard.record_attempt(_format_part_list(listed))
         response, response_body = await self._store.read(
             "POST", build_object_path(target), f"uploadId={quote_name(upload)}", conditions, complete
         )
+        await guard.forget_rejected_attempt(response.status)
         await require_successful_write(self._store, target, conditions, response, response_body)
         etag = parse_document(response_body).findtext("{*}ETag")
         if etag is None:  # a failure after the headers were sent
@@ -261,7 +264,8 @@ class MultipartUploadHandler:
     async def abort(self, request: AuthorizedRequest, _http: BaseRequest) -> Response:
         """Delete an upload with its parts; raises ServiceError NoSuchUpload if there is none."""
         upload = _require_upload_id(request)
-        state, _ = await self._store.get(_build_data_key_path(request.parsed.target, upload))
+        state, _ = await self._store.get(build_upload_record_path(request.parsed.target, upload))
+        await CompletionGuard(self._store, request.parsed.target, upload, state.decode("latin-1")).require_safe_abort()
         query = f"uploadId={quote_name(upload)}"
         response, response_body = await self._store.read("DELETE", build_object_path(request.parsed.target), query)
         # A lifecycle rule, or an earlier attempt, may have ended the upload in the object store and left our records.
@@ -313,7 +317,7 @@ class MultipartUploadHandler:
 
     async def find_envelope(self, target: ObjectName, upload: str) -> EnvelopeMetadata | None:
         """Return the encryption header of an upload, or None if there is no such upload; raises FormatError."""
-        name = _build_data_key_path(target, upload)
+        name = build_upload_record_path(target, upload)
         found = self._envelope_cache.get(name)
         if found is not None:
             return found
@@ -339,13 +343,8 @@ class MultipartUploadHandler:
 
     async def _delete_records(self, target: ObjectName, upload: str) -> None:
         """Delete the service's records of an upload."""
-        self._envelope_cache.pop(_build_data_key_path(target, upload), None)
+        self._envelope_cache.pop(build_upload_record_path(target, upload), None)
         await delete_upload_records(self._store, hash_upload_path_and_id(build_object_path(target), upload))
-
-
-def _build_data_key_path(target: ObjectName, upload: str) -> str:
-    """Return the path of the record that holds an upload's encrypted data key."""
-    return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload_path_and_id(build_object_path(target), upload)}"
 
 
 def _build_completion_record_path(target: ObjectName, upload: str) -> str:
@@ -368,7 +367,7 @@ def _build_part_record_path(target: ObjectName, upload: str, part: ListedPart, s
     ``_CHECKSUMS_SUFFIX``, the record holds the part's checksums.
     """
     etag_hash = sha256(part.etag.encode()).hex()[:32]
-    return f"{_build_data_key_path(target, upload)}-{part.number}-{etag_hash}{suffix}"
+    return f"{build_upload_record_path(target, upload)}-{part.number}-{etag_hash}{suffix}"
 
 
 def _require_upload_id(request: AuthorizedRequest) -> str:

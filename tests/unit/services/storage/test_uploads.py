@@ -115,11 +115,9 @@ class StoreWithCompletedUpload(Store):
     async def read(self, method, name, query="", _headers=None):
         if "part-number-marker" in query:
             return SimpleNamespace(status=404, headers={}), b"<Error><Code>NoSuchUpload</Code></Error>"
+        if method == "HEAD":
+            return SimpleNamespace(status=200, headers={ENVELOPE_HEADER: self.original, "ETag": '"made-2"'}), b""
         return await super().read(method, name, query)
-
-    async def send(self, _method, _name):
-        headers = {ENVELOPE_HEADER: self.original, "ETag": '"made-2"'}
-        return SimpleNamespace(headers=headers, close=lambda: None)
 
 
 def complete(store):
@@ -180,6 +178,10 @@ def test_an_upload_with_a_wrong_checksum_is_not_completed():
     with pytest.raises(ServiceError, match="InvalidPart"):
         asyncio.run(
             complete_in_store(
-                ReceivedRequest(parsed, None), SimpleNamespace(seal=b"seal"), [part], [{"crc32": "AAAAAQ=="}], key
+                ReceivedRequest(parsed, None),
+                EnvelopeMetadata(DATA_KEY, seal=b"seal"),
+                [part],
+                [{"crc32": "AAAAAQ=="}],
+                key,
             )
         )
