@@ -18,12 +18,12 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 # Which options a command takes, by its first words. A test compares these lists with the parser.
 _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
-    *("identify", "join", "kmip add-to-kubernetes", "login", "objects", "operator keygen", "operator sign"),
-    *("serve", "upgrade host", "version"),
+    *("identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
+    *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
 _CLIENT_COMMANDS: Final = ("console", "decrypt", "encrypt", "key", "kmip create-key", "sign", "verify")
 _HOST_COMMANDS: Final = ("host", "init")
-_COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "principal", "signer", "up")
+_COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (
     *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
     *("recovery attest", "recovery make", "recovery offer", "shred verify"),
