@@ -32,6 +32,7 @@ from keystead.core.protocols.module_session.work import (
 from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.change_results import ChangeResultReporter
+from keystead.key_requests.forwarded_uses import ForwardedUseWatcher
 from keystead.key_requests.last_uses import LastUseWriter
 from keystead.key_requests.location import KeyRecordLoader, RequestWithKeyRecords
 from keystead.key_requests.ports import KeyStoreService, SecurityModules
@@ -112,8 +113,8 @@ class RequestExecutor:
     """Executes requests in one region. Owned by one event loop.
 
     A requested change is durable before the client gets its response. A key's last-use time
-    (``core.operations.lifecycle.last_usage``) is also written before the response, but a failure to write it neither
-    fails nor retries the request.
+    (``core.operations.lifecycle.last_usage``) is also written before the response, and the request is retried if the
+    key has changed meanwhile. A failure to write that time never fails the request.
     """
 
     def __init__(
@@ -137,6 +138,11 @@ class RequestExecutor:
         self._waiting: Counter[AccountId] = Counter()
         """The number of each account's requests that wait for a module."""
         self._last_uses = LastUseWriter(writer, cache, modules.broadcast_committed_metadata)
+        self._forwarded_uses: ForwardedUseWatcher | None = None
+
+    def watch_forwarded_uses(self) -> None:
+        """Check in the background that uses are stored, in a service that leaves the writing to the coordinator."""
+        self._forwarded_uses = ForwardedUseWatcher(self._records, self.execute)
 
     @property
     def change_results(self) -> ChangeResultReporter:
@@ -177,6 +183,7 @@ class RequestExecutor:
         # Changes bypass the cache, because a change computed from a stale record could not be written.
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
         outdated_items: list[WorkItem] = []
+        unrecorded_item = None
         for attempt in range(MAX_WRITE_ATTEMPTS):
             if located is None:
                 located = await self._records.locate(admitted)
@@ -193,14 +200,18 @@ class RequestExecutor:
                     not _needs_durability_check(admitted.operation, outcome)
                     or await self._are_records_durable(admitted, located)
                 )
+            elif not admitted.operation.mutates:
+                # If a write fails twice for the same records, the cause is a write fence, which may last.
+                is_last_try = item == unrecorded_item or attempt == MAX_WRITE_ATTEMPTS - 1
+                is_done = await self._record_uses(admitted, outcome.change, item) or is_last_try
+                unrecorded_item = item
             else:
                 outcome = await self._give_up_taken_names(admitted, item, outcome, outcome.change)
                 is_done = outcome.change is not None and await self._write(admitted, outcome, outcome.change)
             if is_done:
                 is_first = outcome.code == PARTIAL_BATCH_STATUS_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
-            if outcome.change is not None:
-                await self._back_off(attempt)
+            await self._back_off_after_conflict(outcome, attempt)
             self._reject_if_rolled_back(item, outcome, outdated_items)
             located = (
                 await self._report_durable_keys_to_modules(admitted)
@@ -295,24 +306,24 @@ class RequestExecutor:
                 del self._waiting[account]
 
     async def _write(self, admitted: AdmittedRequest, outcome: WorkItemResult, change: KeyTransaction) -> bool:
-        """Write an outcome's change to the database, and return False if the request must be retried.
+        """Write an outcome's change to the database, and return False if the request must be retried."""
+        # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
+        # that it needs.
+        is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
+        async with self.change_results.report_errors(outcome):
+            is_stored = is_admitted and await self._write_change(change, admitted.operation)
+        if not is_stored:
+            error_code = "ConflictException" if is_admitted else "ThrottlingException"
+            await self.change_results.report_refusal(outcome, error_code)
+        elif not outcome.replication_message:  # otherwise the other region can still refuse the change
+            await self.change_results.confirm(outcome)
+        return is_stored
 
-        If the change only updates a key's last-used time, a failure is ignored.
-        """
-        if admitted.operation.mutates:
-            # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
-            # that it needs.
-            is_admitted = self._admission.try_consume_key_creation_quota(admitted, change)
-            async with self.change_results.report_errors(outcome):
-                is_stored = is_admitted and await self._write_change(change, admitted.operation)
-            if not is_stored:
-                error_code = "ConflictException" if is_admitted else "ThrottlingException"
-                await self.change_results.report_refusal(outcome, error_code)
-            elif not outcome.replication_message:  # otherwise the other region can still refuse the change
-                await self.change_results.confirm(outcome)
-            return is_stored
-        await self._last_uses.apply(change)
-        return True
+    async def _record_uses(self, admitted: AdmittedRequest, change: KeyTransaction, item: WorkItem) -> bool:
+        """Write last-use times, and return False if only a retry can record them."""
+        if self._forwarded_uses is not None:
+            self._forwarded_uses.watch(admitted, change, item)
+        return await self._last_uses.apply(change, item)
 
     async def _write_change(self, change: KeyTransaction, operation: Operation) -> bool:
         """Write a requested change; return False if it conflicts with a concurrent change."""
@@ -341,8 +352,10 @@ class RequestExecutor:
             await self._on_written(change)
         return True
 
-    async def _back_off(self, attempt: int) -> None:
+    async def _back_off_after_conflict(self, outcome: WorkItemResult, attempt: int) -> None:
         """Wait for a random time that grows with each attempt, so that colliding requests do not collide again."""
+        if outcome.change is None:
+            return
         await asyncio.sleep(_CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.generate_bytes(1)[0] / 256)
 
 

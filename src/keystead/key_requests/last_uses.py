@@ -4,12 +4,13 @@ A shredding rule, EndKeyMaterial and ``kms:TrailingDaysWithoutKeyUsage`` rely on
 the response, a key that a client has just used could be destroyed as unused.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
+from keystead.core.protocols.module_session.work import WorkItem
 from keystead.errors import RepositoryError
 from keystead.key_requests.batching import Batcher
 from keystead.key_requests.records_cache import RecordsCache
@@ -20,6 +21,19 @@ LAST_USE_WRITE_TIMEOUT_SECONDS: Final = 1.0
 
 The write can hang because the primary is down, or is waiting for a standby that is down.
 """
+_MAX_REMEMBERED_USES: Final = 1_024
+UseIdentity: TypeAlias = tuple[bytes, tuple[int, ...]]
+"""The hash of a key's metadata before a use, and the key versions in the request. Equal uses need only one record."""
+
+
+class _Use(NamedTuple):
+    change: KeyTransaction
+    versions: tuple[int, ...]
+
+
+def list_key_versions(item: WorkItem) -> tuple[int, ...]:
+    """Return the key versions that a request needs. Each older version has a last use of its own."""
+    return tuple([version for key in item.keys for version in key.tokens])
 
 
 class LastUseWriter:
@@ -30,31 +44,50 @@ class LastUseWriter:
         self._writer = writer
         self._cache = cache
         self._announce = announce
-        self._batcher: Batcher[KeyTransaction, None] = Batcher(self._write_batch, max_running_batches=1)
+        self._batcher: Batcher[_Use, bool] = Batcher(self._write_batch, max_running_batches=1)
+        self._recorded: OrderedDict[UseIdentity, None] = OrderedDict()
+        """The latest uses that this process has written, oldest first."""
         self._is_overdue = False
         """Whether a request has stopped waiting for the running write. Further uses are skipped, or they would pile up.
         """
 
-    async def apply(self, change: KeyTransaction) -> None:
-        """Write a change that only records uses. A failure is ignored, because a key's next use updates the time."""
+    async def apply(self, change: KeyTransaction, item: WorkItem) -> bool:
+        """Write the uses of a request; return False if they must be recorded again, because a key has changed.
+
+        Other failures are ignored, so that keys stay usable while the database accepts no writes.
+        """
+        use = _Use(change, list_key_versions(item))
         standbys = self._cache.standbys
         if standbys is None:
-            await self._batcher.submit(change)
-        elif not standbys.are_in_use() and not self._is_overdue:
-            await self._batcher.submit(change, LAST_USE_WRITE_TIMEOUT_SECONDS, self._stop_waiting)
+            return await self._batcher.submit(use)
+        if standbys.are_in_use() or self._is_overdue:
+            return True
+        return await self._batcher.submit(use, LAST_USE_WRITE_TIMEOUT_SECONDS, self._stop_waiting)
 
-    def _stop_waiting(self, written: PendingReply[None]) -> None:
+    def _stop_waiting(self, written: PendingReply[bool]) -> None:
         """Let a request continue. Its write is not cancelled."""
         self._is_overdue = True
-        written.resolve(None)
+        written.resolve(True)  # noqa: FBT003 - the result of apply
 
-    async def _write_batch(self, changes: list[KeyTransaction]) -> list[None]:
-        uses = KeyTransaction(tuple([key for change in changes for key in change.keys]))
+    async def _write_batch(self, uses: list[_Use]) -> list[bool]:
+        changes = KeyTransaction(tuple([key for use in uses for key in use.change.keys]))
         try:
-            with suppress(RepositoryError):
-                if written := await self._writer.record_uses(uses.keys):
-                    self._announce([key.head for key in written])
+            heads = [key.head for key in await self._writer.record_uses(changes.keys)]
+        except RepositoryError:
+            return [True] * len(uses)
         finally:
             self._is_overdue = False
-            self._cache.invalidate(uses)
-        return [None] * len(changes)
+            self._cache.invalidate(changes)
+        if heads:
+            self._announce(heads)
+        return self._find_recorded(uses, set(heads))
+
+    def _find_recorded(self, uses: list[_Use], written_heads: set[bytes]) -> list[bool]:
+        """Return for each use whether it, or an equal one of a concurrent request, was written."""
+        while len(self._recorded) > _MAX_REMEMBERED_USES:
+            self._recorded.popitem(last=False)
+        for change, versions in uses:
+            for key in change.keys:
+                if key.head in written_heads:
+                    self._recorded[key.replaces, versions] = None
+        return [all((key.replaces, versions) in self._recorded for key in change.keys) for change, versions in uses]

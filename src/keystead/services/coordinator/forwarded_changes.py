@@ -98,4 +98,4 @@ class ForwardedChangeWriter:
         except RepositoryUnavailable:
             raise
         except RepositoryError:
-            pass  # harmless: a last-used time is recorded at the key's next use, and a new key is created again
+            pass  # the storage service notices that, and repeats the use or the creation of the key

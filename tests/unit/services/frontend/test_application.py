@@ -474,7 +474,7 @@ def test_key_usage_is_recorded_before_the_response() -> None:
 
 
 @pytest.mark.parametrize("error", [ConflictError("late"), FencedError("fenced"), RepositoryUnavailable("full")])
-def test_a_request_succeeds_without_a_retry_if_key_usage_cannot_be_recorded(error: Exception) -> None:
+def test_a_request_succeeds_if_key_usage_cannot_be_recorded(error: Exception) -> None:
     """The next use is noted."""
 
     async def script(front_end: FrontEnd) -> None:
@@ -486,7 +486,7 @@ def test_a_request_succeeds_without_a_retry_if_key_usage_cannot_be_recorded(erro
             item, b"{}", KeyTransaction((make_key_update(item.keys[0], b"head 1"),))
         )
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
-        assert len(front_end.modules.asked) == 1
+        assert len(front_end.modules.asked) == (2 if isinstance(error, ConflictError | FencedError) else 1)
         record = await front_end.repository.get_record(KEY)
         assert record is not None
         assert record.head == b"head 0"
