@@ -77,13 +77,14 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     # Other tests grant access that covers every key.
     (listed,) = [entry for entry in json.loads(run(f"access list --key {key} --json")) if user in str(entry)]
     assert (listed["name"], listed["jobs"]) == (key, ["encrypt", "decrypt"])
-    run(f"access revoke {user} --key other-{key}", ExitStatus.NOT_FOUND)
-    run(f"access revoke {user} --job decrypt --job sign", ExitStatus.NOT_FOUND)
-    run(f"access revoke {user} --job decrypt")
+    for missing in ("mistyped", "11111111-1111-4111-8111-111111111111"):
+        run(f"access revoke {user} --key {missing}", ExitStatus.NOT_FOUND)
+    assert "nothing for arn:" in run(f"access revoke {user} --key other-{key}")
+    assert "nothing for sign" in run(f"access revoke {user} --job decrypt --job sign")
     wait_until(lambda: "plans" not in run(decrypt, None))
     run(f"access revoke {user}")
     wait_until(lambda: "UnrecognizedClient" in run(decrypt, None))
-    run(f"access revoke {user}", ExitStatus.NOT_FOUND)
+    assert "nothing for any key" in run(f"access revoke {user}")
 
 
 def test_a_new_grant_replaces_only_the_revoked_profile_of_its_user(run, key: str, user: str) -> None:

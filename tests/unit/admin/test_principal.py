@@ -252,11 +252,12 @@ def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> Non
         store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
         return [store.find(one["AccessKeyId"], one["SessionToken"].encode()) is not None for one in credentials]
 
-    assert shell.run_for_exit_status("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z") == ExitStatus.USAGE
+    assert shell.run_for_exit_status("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z") == ExitStatus.DONE
     an_hour_ago = format_iso_time(HostClock().now() - 3_600_000)
     shell.run_for_json("end-sessions", "user/alice", "--before", an_hour_ago)
     assert works() == [True, True, True]
     shell.run_for_json("end-sessions", "user/alice")
+    shell.run_for_json("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z")
     assert works() == [False, True, True]
     assert shell.run_for_json("end-sessions", credentials[1]["AccessKeyId"])["ended"] == credentials[1]["AccessKeyId"]
     assert works() == [False, False, True]

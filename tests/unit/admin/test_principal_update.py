@@ -102,6 +102,8 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         (("--add-policy", second), {}),
         (("--policy", second), {"policies": [denying], "policy_names": ["policy-1"]}),
         (("--remove", "boundary"), {"boundary": ""}),
+        (("--remove", "boundary"), {}),
+        (("--remove", "policies", "--remove", "managed-policies"), {"policies": [], "policy_names": []}),
     ):
         expected |= changes
         assert shell.run_for_json("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
@@ -113,7 +115,6 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         ("root",),
         ("user/nobody", "--tag", "a=b"),
         ("root", "--remove-tag", "a"),
-        ("root", "--remove", "boundary"),
         ("root", "--default-key", "no key"),
     ],
 )

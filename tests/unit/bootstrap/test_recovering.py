@@ -363,11 +363,14 @@ def test_a_rejected_recovery_leaves_the_list_of_modules_alone(
     assert read_module_list(region) == ("module-3", "module-4")
 
 
-def test_nothing_is_attested_before_a_key_was_replaced(region: Path, medium: RecoveryMemberFiles) -> None:
-    output = region / "destruction"
-    with pytest.raises(NotFoundError, match="nothing to attest"):
-        commands.write_destruction_confirmation(medium, DomainDocumentLocation(data=region), output, as_json=False)
-    assert not output.exists()
+def test_attesting_before_a_key_was_replaced_succeeds_with_a_note(
+    region: Path, medium: RecoveryMemberFiles, capsys
+) -> None:
+    output, source = region / "destruction", DomainDocumentLocation(data=region)
+    assert commands.write_destruction_confirmation(medium, source, output, as_json=False) == 0
+    printed = capsys.readouterr().err
+    assert "nothing to attest" in printed
+    assert printed.endswith(f"written: {output}\n")
 
 
 def test_an_existing_member_is_not_passed_off_as_new(

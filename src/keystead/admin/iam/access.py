@@ -149,24 +149,28 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
     identity = principals.find_identity(identities, _expand_principal(identities, name))
     lookup = KeyLookup(options.data, identity.account, options.region, options.ca_bundle)
     wanted = [_resolve_key(key, lookup, identity.account) for key in options.keys]
+    for key in set(wanted) - access_jobs.read_access(identity).keys():
+        lookup.describe(key)  # a mistyped ID must not pass for access that is already revoked
     with lock_identity_store(options.data, "revoke-access") as credentials:
         identity = principals.find_identity(credentials.identities, identity.arn)
         revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs)
         deleted = [] if wanted or options.jobs else [key.id for key in identity.keys]
-        revoked_jobs = {job for jobs in revoked.values() for job in jobs}
-        has_unmatched_option = not (revoked.keys() >= set(wanted) and revoked_jobs >= set(options.jobs))
-        if has_unmatched_option or not (revoked or deleted):
-            raise errors.NotFoundError(
-                f"nothing was changed, because keystead access has not granted all of this to {identity.arn}",
-                f"see {format_command('access', 'list', name, data=options.data)}",
-            )
         identities = principals.put_identity(credentials.identities, access_jobs.replace_access(identity, remaining))
         for key_id in deleted:
             identities = principals.remove_access_key(identities, key_id)
         credentials.replace_identities(identities)
     if as_json:
         print_json({"principal": identity.arn, "revoked": revoked, "deleted_access_keys": deleted})
-    print_message(f"revoked from {identity.arn}:", *_format_access(revoked), *(f"access key {key}" for key in deleted))
+    if revoked or deleted:
+        lines = (*_format_access(revoked), *(f"access key {key}" for key in deleted))
+        print_message(f"revoked from {identity.arn}:", *lines)
+    matched = {*revoked, *(job for jobs in revoked.values() for job in jobs)}
+    unmatched = [option for option in (*wanted, *options.jobs) if option not in matched]
+    if unmatched or not (revoked or deleted):
+        print_message(
+            f"keystead access had granted {identity.arn} nothing for {', '.join(unmatched) or 'any key'}",
+            f"see {format_command('access', 'list', name, data=options.data)}",
+        )
     if "admin" in remaining.get(ALL_KEYS, ()):
         print_message("warning: the job admin still lets it use all keys")
     if others := access_jobs.list_other_policies(identity):

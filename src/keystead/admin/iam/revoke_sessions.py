@@ -125,7 +125,7 @@ def _parse_cutoff(text: str, now: int) -> int:
     if not 0 < cutoff <= now:
         raise UsageError(f"{text} is not in the past", "omit --before to revoke all current sessions")
     if cutoff + MAX_SESSION_DURATION_MS <= now:
-        raise UsageError(
+        print_message(
             f"every session that began before {text} has expired, so there is nothing to revoke",
             "check the date, or omit --before to revoke all current sessions",
         )

@@ -106,20 +106,17 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     apply_options = _prepare_update(options)
     with lock_identity_store(data, "update") as credentials:
         before = principals.find_identity(credentials.identities, name)
-        _require_fields(before, options.removed_fields)
         after = apply_options(before, credentials.current)
         credentials.replace_identities(principals.put_identity(credentials.identities, after))
     _print_removals(before.arn, list(list_removals(before, after)))
+    _report_unset_fields(before, options.removed_fields)
     return print_identity(after, as_json=as_json)
 
 
-def _require_fields(identity: Identity, removed_fields: tuple[str, ...]) -> None:
-    """Raise NotFoundError if there is nothing to remove, since the setting that was meant would then stay."""
+def _report_unset_fields(identity: Identity, removed_fields: tuple[str, ...]) -> None:
     for field in removed_fields:
         if not any(getattr(identity, name) for name in _VALUES_THAT_CLEAR_EACH_SETTING[field]):
-            raise errors.NotFoundError(
-                f"{identity.arn} has no {field}", f"see {format_command('principal', 'show', identity.arn)}"
-            )
+            print_message(f"{identity.arn} had no {field} to remove")
 
 
 def list_removals(before: Identity, after: Identity) -> Iterator[str]:

@@ -141,6 +141,9 @@ def rewrap_objects(
 def _require_objects(position: RewrapProgress) -> None:
     # After a mistyped prefix, a report of success could lead an operator to delete a key that is still needed.
     if not position.done and not position.failed:
+        if not position.prefix:
+            terminal.print_message(f"{position.bucket} has no objects, so there is nothing to rewrap")
+            return
         raise NotFoundError(
             f"nothing was rewrapped, because {position.bucket} has no objects with the prefix {position.prefix!r}",
             "check the bucket and the prefix",

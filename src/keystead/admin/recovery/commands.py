@@ -233,13 +233,15 @@ def write_destruction_confirmation(
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
         confirmation = member.confirm_sealing_keys_are_destroyed()
+        request: tuple[str, ...] = ("record-destruction", f"file:{output}")
         if not member.has_outstanding_sealing_keys():
-            raise NotFoundError(
+            request = ()
+            print_message(
                 "the domain lists no old sealing key of this recovery member, so there is nothing to attest",
                 f"to replace the current key, run {format_command('recovery', 'offer')}, have the request approved, "
                 "and repeat this command with up-to-date domain documents",
             )
-        _write_response(output, confirmation, ("record-destruction", f"file:{output}"), as_json=as_json)
+        _write_response(output, confirmation, request, as_json=as_json)
     return ExitStatus.DONE
 
 
@@ -344,4 +346,5 @@ def _write_response(output: Path, response: Response, request: Sequence[str], *,
     if as_json:
         fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, ModulePublicKeysResponse) else {}
         print_json({"written": str(output), **fingerprint})
-    print_message(f"written: {output}; next: {format_command('domain', 'request', *request)}")
+    next_step = f"; next: {format_command('domain', 'request', *request)}" if request else ""
+    print_message(f"written: {output}{next_step}")
