@@ -2,7 +2,8 @@
 
 A stranger's directory names the services that commands send secrets to, and holds keys that the stranger knows. It has
 the right owner and can have the right mode, so ``keystead up`` and ``keystead restore`` write a stamp into the lock
-file. The stamp contains that file's inode number and change time, which no copy keeps and no archive can set.
+file. The stamp contains that file's inode number and a time at which it existed. A copy is created later, and
+no archive can choose either.
 """
 
 import os
@@ -13,7 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from keystead.errors import ForbiddenError
-from keystead.host.data_directory import DOMAIN_DIRECTORY, GIT_IGNORE_FILE
+from keystead.host.birth_time import NS_PER_SECOND, read_birth_time_ns
+from keystead.host.data_directory import DOMAIN_DIRECTORY, GIT_IGNORE_FILE, INSTALLATION_FILE
 from keystead.host.safe_paths import read_shared_file
 
 _LOCK_FILE: Final = "lock"
@@ -58,10 +60,13 @@ def has_valid_stamp(data: Path) -> bool:
         if not _is_own_file(status):
             return False
         user, inode, written = map(int, read_shared_file(data / _LOCK_FILE).split())
+        born = read_birth_time_ns(data / _LOCK_FILE) // NS_PER_SECOND
     except (OSError, ValueError):
         return False
     delay_seconds = int(status.st_ctime) - written
-    return (user, inode) == (os.geteuid(), status.st_ino) and 0 <= delay_seconds <= _MAX_WRITE_DELAY_SECONDS
+    # chmod and chown advance the change time, but not the creation time.
+    existed_then = delay_seconds >= 0 and (born <= written or delay_seconds <= _MAX_WRITE_DELAY_SECONDS)
+    return (user, inode) == (os.geteuid(), status.st_ino) and existed_then
 
 
 def _was_started_before_stamps(data: Path) -> bool:
@@ -70,14 +75,20 @@ def _was_started_before_stamps(data: Path) -> bool:
         lock = (data / _LOCK_FILE).lstat()
         domain = (data / DOMAIN_DIRECTORY).lstat()
         genesis = (data / DOMAIN_DIRECTORY / "genesis").lstat()
+        born_ns = read_birth_time_ns(data / _LOCK_FILE)
     except OSError:
         return False
     if not (_is_own_file(lock) and lock.st_size == 0 and stat.S_ISDIR(domain.st_mode) and _is_own_file(genesis)):
         return False
-    # Git applies one umask to all files, so it cannot create a private file beside a public one.
-    has_mixed_modes = stat.S_IMODE(lock.st_mode) == _LOCK_FILE_MODE and bool(genesis.st_mode & stat.S_IROTH)
-    # An archive can set modes, but it also sets the modification time, which then differs from the change time.
-    return has_mixed_modes and lock.st_mtime_ns == lock.st_ctime_ns
+    # An archive can set modes, but it also sets the modification time, which then differs from the creation time.
+    if stat.S_IMODE(lock.st_mode) != _LOCK_FILE_MODE or lock.st_mtime_ns != born_ns:
+        return False
+    if lock.st_ctime_ns == born_ns:
+        # Git applies one umask to all files, so it cannot create a private file beside a public one.
+        return bool(genesis.st_mode & stat.S_IROTH)
+    # After a chmod, modes say nothing. Git creates files in the order of their names, but a first start locks first.
+    installation = data / INSTALLATION_FILE
+    return installation.exists() and born_ns < read_birth_time_ns(installation)
 
 
 def _is_unused(data: Path) -> bool:

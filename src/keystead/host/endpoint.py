@@ -15,6 +15,7 @@ from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import listener
 from keystead.host.advice import format_command
+from keystead.host.birth_time import read_birth_time_ns
 from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STORAGE_SERVICE, locate_operator_key
@@ -75,11 +76,23 @@ def require_started_by_this_user(data: Path) -> None:
     Call this before trusting a directory that the user did not name. One that came with a repository or an archive can
     name a stranger's service, which would then know the data keys. Such a directory has the right owner and mode.
     """
-    if HostDisk(data / RUN_DIRECTORY).read(_STAMP_FILE) != _compute_stamp(data):
+    if not _has_valid_stamp(data):
         raise ForbiddenError(
             f"your 'keystead up' has not run in {data.absolute()}, so it may name someone else's service",
             f"if the directory is yours, start or restart Keystead in it, or add --data {shlex.quote(str(data))}",
         )
+
+
+def _has_valid_stamp(data: Path) -> bool:
+    path = data / RUN_DIRECTORY / _ENDPOINT_FILE
+    status = path.lstat()
+    try:
+        user, inode, stamped_ns = map(int, (HostDisk(path.parent).read(_STAMP_FILE) or b"").split())
+    except ValueError:
+        return False
+    # chmod and chown advance only the change time. A copy is created after the stamp, and an edit is made after it.
+    is_unchanged = max(read_birth_time_ns(path), status.st_mtime_ns) <= stamped_ns <= status.st_ctime_ns
+    return (user, inode) == (os.geteuid(), status.st_ino) and is_unchanged
 
 
 def _compute_stamp(data: Path) -> bytes:

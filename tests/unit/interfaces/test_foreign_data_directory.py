@@ -12,8 +12,10 @@ from keystead.errors import ForbiddenError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY as DATA
 from keystead.host.data_directory import DataDirectory
 from keystead.host.directory_stamp import require_stamp, write_stamp
+from keystead.host.endpoint import Endpoint, require_started_by_this_user, write_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import wait_until
 from tests.unit.interfaces.test_every_command import COMMANDS_BY_PATH
 
 REFUSAL = "has not run in"
@@ -38,7 +40,20 @@ def original(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     directory.prepare()
     os.close(directory.lock())
     HostDisk(directory.path / "domain", public=True).write("genesis", b"genesis")
+    wait_for_later_file_times(directory.path / "lock")
+    (directory.path / "installation.toml").touch()
     return directory.path
+
+
+def wait_for_later_file_times(path: Path, delay_ns: int = 0) -> None:
+    """The clock of file times advances only every few milliseconds."""
+    probe = Path("probe")
+    wait_until(lambda: probe.touch() or probe.stat().st_ctime_ns > path.stat().st_ctime_ns + delay_ns)
+
+
+def remove_access_of_others() -> None:
+    wait_for_later_file_times(DATA / "lock")
+    subprocess.run(["chmod", "-R", "go-rwx", DATA], check=True)
 
 
 def test_every_default_is_checked_except_by_commands_with_their_own_check() -> None:
@@ -70,6 +85,9 @@ def test_a_copy_is_refused_until_it_is_stamped(original: Path, copy: str, *, has
     subprocess.run(["sh", "-c", copy], check=True)
     with pytest.raises(ForbiddenError, match=REFUSAL):
         require_stamp(DATA)
+    remove_access_of_others()
+    with pytest.raises(ForbiddenError, match=REFUSAL):
+        require_stamp(DATA)
     write_stamp(DATA)
     require_stamp(DATA)
 
@@ -80,6 +98,26 @@ def test_the_original_is_accepted_also_after_a_move(original: Path, *, has_stamp
         write_stamp(original)
     original.rename(DATA)
     require_stamp(DATA)
+
+
+def test_a_directory_from_before_stamps_is_accepted_after_chmod(original: Path) -> None:
+    original.rename(DATA)
+    remove_access_of_others()
+    require_stamp(DATA)
+
+
+def test_the_stamps_survive_chmod_but_not_an_edit(original: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("keystead.host.directory_stamp._MAX_WRITE_DELAY_SECONDS", 0)
+    original.rename(DATA)
+    write_stamp(DATA)
+    write_endpoint_file(DATA, Endpoint("http://127.0.0.1:1", "us-east-1"))
+    wait_for_later_file_times(DATA / "lock", delay_ns=10**9)
+    remove_access_of_others()
+    require_stamp(DATA)
+    require_started_by_this_user(DATA)
+    (DATA / "run/endpoint.json").write_text("{}")
+    with pytest.raises(ForbiddenError, match=REFUSAL):
+        require_started_by_this_user(DATA)
 
 
 def test_a_link_to_the_stamp_of_another_directory_does_not_count(original: Path) -> None:
@@ -93,4 +131,5 @@ def test_a_link_to_the_stamp_of_another_directory_does_not_count(original: Path)
 def test_a_directory_without_contents_is_accepted(original: Path) -> None:
     require_stamp(DATA)
     shutil.rmtree(original / "domain")
+    (original / "installation.toml").unlink()
     require_stamp(original)
