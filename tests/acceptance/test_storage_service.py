@@ -32,6 +32,7 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
+from tests.acceptance.probes import wait_until
 from tests.acceptance.s3_model.targets import reclaim_space
 from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, run_keystead_command
 from tests.acceptance.test_principals import run_principal_command
@@ -552,6 +553,22 @@ def test_key_usage_through_the_storage_service_is_counted_separately(storage, bu
     while not (used := storage.create_client().get_key_last_usage(KeyId=arn)["KeyLastUsage"]):
         threading.Event().wait(0.1)  # the coordinator writes it: the storage service cannot
     assert used["Operation"] == "GenerateDataKey"
+
+
+def test_rewrapping_an_empty_bucket_succeeds_with_a_note(storage, bucket, monkeypatch):
+    for name, value in storage.environment.items():
+        monkeypatch.setenv(name, value)
+    done = run_keystead_command("objects", "rewrap", bucket)
+    assert (done.returncode, "nothing to rewrap" in done.stderr) == (0, True)
+
+
+def test_an_upload_counts_as_a_use_although_the_key_is_tagged_before_that_is_stored(storage, bucket):
+    s3, kms = storage.create_s3_client(), storage.create_client()
+    keys = [kms.create_key()["KeyMetadata"]["Arn"] for _ in range(4)]
+    for key in keys:
+        s3.put_object(Bucket=bucket, Key="key", Body=b"x", ServerSideEncryption="aws:kms", SSEKMSKeyId=key)
+        kms.tag_resource(KeyId=key, Tags=[{"TagKey": "tenant", "TagValue": "a"}])
+    wait_until(lambda: all(kms.get_key_last_usage(KeyId=key)["KeyLastUsage"] for key in keys))
 
 
 def test_a_multipart_upload_verifies_part_and_full_object_checksums(storage, bucket):

@@ -117,7 +117,6 @@ class _FrontEnd:
     ) -> None:
         """Validate the configuration, and construct the components of worker ``number``; raises OperatorError."""
         self._configuration = configuration
-        self._proxies = TrustedProxies(configuration.trusted_proxies)
         self._number = number
         self._certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
         require_tls_unless_loopback(configuration.host, tls=self._certificate is not None)
@@ -127,6 +126,9 @@ class _FrontEnd:
         self._clock = clock
         self._randomness = SystemRandomness()
         self._log = ServiceLog("cryptography", clock)
+        self._proxies = TrustedProxies(
+            configuration.trusted_proxies, self._log.create_throttled_logger("proxy_header_refused")
+        )
         preferred, fallbacks = _choose_authentication_services(configuration, number)
         self._authentication = authentication_client.AuthenticationClient(
             network, preferred, identity.operator, identity.key, fallbacks

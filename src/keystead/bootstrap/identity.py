@@ -105,7 +105,7 @@ def serve(config_path: Path) -> int:
         await serve_until_stopped(server.serve(listener, proxies), server.stop, background_tasks, monitoring)
         client.close()
 
-    proxies = TrustedProxies(configuration.trusted_proxies)
+    proxies = TrustedProxies(configuration.trusted_proxies, log.create_throttled_logger("proxy_header_refused"))
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         run_event_loop(main())
     return 0

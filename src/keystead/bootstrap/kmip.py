@@ -130,7 +130,7 @@ def serve(config: Path) -> int:
         await serve_until_stopped(server.serve(listener, proxies), server.stop, background_tasks, monitoring)
         await region.database.close()
 
-    proxies = TrustedProxies(configuration.trusted_proxies)
+    proxies = TrustedProxies(configuration.trusted_proxies, log.create_throttled_logger("proxy_header_refused"))
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         run_event_loop(main())
     return 0

@@ -138,7 +138,7 @@ def serve(config: Path) -> int:
             log.create_throttled_logger("certificate_not_followed"),
         )
         background_tasks.append(service_config.watch_certificate(certificate, log_renewal, log_failure))
-    proxies = TrustedProxies(configuration.trusted_proxies)
+    proxies = TrustedProxies(configuration.trusted_proxies, log.create_throttled_logger("proxy_header_refused"))
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
         monitoring = serve_monitoring(
             partial(_build_monitoring_report, application, lifecycle, regions, authentication),
@@ -194,6 +194,8 @@ def _create_key_service(
         served.region: served.build_request_executor(admission, randomness, writer=KeyCreationWaiter(served.reader))
         for served in regions
     }
+    for executor in executions.values():
+        executor.watch_forwarded_uses()
     return SecurityModuleKmsClient(admission, executions)
 
 

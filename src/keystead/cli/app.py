@@ -121,7 +121,7 @@ def print_environment(
     context: typer.Context, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
 ) -> None:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
-    from keystead.admin.provision.up import show_environment
+    from keystead.admin.environment import show_environment
     from keystead.host.endpoint import is_development_data_directory, require_started_by_this_user
 
     if not is_data_directory_named(context) and is_development_data_directory(data):

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from keystead.errors import FormatError
-from keystead.transport.proxy_protocol import ProxiedProtocol, TrustedProxies, receive_client_address
+from keystead.transport.proxy_protocol import ProxiedProtocol, TrustedProxies
 
 RESERVED_FILE_DESCRIPTORS: Final = 64
 """File descriptors that connections must leave free for the process's files, database and outgoing connections."""
@@ -196,8 +196,7 @@ class Acceptor:
         address = None
         try:
             with suppress(OSError, FormatError):
-                is_proxied = self._proxies is not None and self._proxies.is_sender_of(connection)
-                address = await receive_client_address(connection) if is_proxied else ""
+                address = "" if self._proxies is None else await self._proxies.identify_client(connection)
         finally:
             if address is None:  # also if this task was cancelled
                 connection.close()

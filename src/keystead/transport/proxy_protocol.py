@@ -5,7 +5,7 @@ The format is specified in ``doc/proxy-protocol.txt`` of HAProxy.
 
 import asyncio
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any, Final, cast
 
@@ -27,8 +27,9 @@ _V2_PORTS_BYTES: Final = 4
 class TrustedProxies:
     """The load balancers that may name their clients."""
 
-    def __init__(self, networks: Iterable[str] = ()) -> None:
-        """``networks`` are IP addresses or CIDR ranges; raises OperatorError."""
+    def __init__(self, networks: Iterable[str], report: Callable[[str], None]) -> None:
+        """``networks`` are IP addresses or CIDR ranges; raises OperatorError. ``report`` logs a refusal's reason."""
+        self._report = report
         try:
             self._networks = [ip_network(network) for network in networks]
         except ValueError as error:
@@ -41,15 +42,24 @@ class TrustedProxies:
                 "list only the addresses of your load balancers",
             )
 
-    def is_sender_of(self, connection: socket.socket) -> bool:
-        """Whether a connection comes from one of these proxies; raises OSError if it is closed."""
+    async def identify_client(self, connection: socket.socket) -> str:
+        """Return the client's address if a proxy names one, or else an empty string; raises FormatError or OSError."""
         if not self._networks:
-            return False
-        address = _unmap(ip_address(connection.getpeername()[0]))
-        return any(address in network for network in self._networks)
+            return ""
+        sender = _unmap(ip_address(connection.getpeername()[0]))
+        if not any(sender in network for network in self._networks):
+            return ""
+        try:
+            return await _receive_client_address(connection)
+        except (FormatError, TimeoutError) as error:  # a health check that just connects and closes is not reported
+            self._report(
+                f"closed a connection from {sender}: {str(error) or 'no PROXY header arrived in time'}. "
+                "Have that proxy send the PROXY protocol, or remove it from trusted_proxies"
+            )
+            raise
 
 
-async def receive_client_address(connection: socket.socket) -> str:
+async def _receive_client_address(connection: socket.socket) -> str:
     """Read exactly the header from a proxy's connection, and return ``parse_header`` of it.
 
     Raises FormatError or OSError. The header is required: if the proxy sent none, its clients could send their own.

@@ -39,7 +39,7 @@ class ListingServer:
     def call(self, _operation, *fields):
         if reason := self.errors[bool(fields)]:
             raise KmipError(reason, "refused")
-        offset = fields[1].value if fields and self.has_offsets else 0
+        offset = fields[1].value if fields[1:] and self.has_offsets else 0
         total = self.total and ttlv.build_integer_item(Tag.LOCATED_ITEMS, self.total)
         return ttlv.build_structure_item(
             Tag.RESPONSE_PAYLOAD, total, *map(kmip.make_unique_identifier, "abcde"[offset:][:2])
@@ -48,7 +48,28 @@ class ListingServer:
 
 @pytest.mark.parametrize("options", [{}, {"first_error": Reason.RESPONSE_TOO_LARGE}])
 def test_a_shortened_list_is_continued(options):
-    assert list_identifiers(ListingServer(**options)) == list("abcde")
+    assert list_identifiers(ListingServer(**options)) == (list("abcde"), True)
+
+
+class ServerWithoutOffsets:
+    """Has five objects, and lists two unless the client asks for more."""
+
+    def __init__(self, limit):
+        self.limit = limit
+
+    def call(self, _operation, *fields):
+        if fields[1:]:
+            raise KmipError(Reason.INVALID_FIELD, "Offset Items")
+        count = min(fields[0].value if fields else 2, self.limit)
+        return ttlv.build_structure_item(Tag.RESPONSE_PAYLOAD, *map(kmip.make_unique_identifier, "abcde"[:count]))
+
+
+@pytest.mark.parametrize(
+    ("server", "listed"),
+    [(ServerWithoutOffsets(100), "abcde"), (ServerWithoutOffsets(4), "abcd"), (ListingServer(has_offsets=False), "ab")],
+)
+def test_a_server_without_pages_or_a_count_is_asked_for_more_but_its_list_is_not_called_complete(server, listed):
+    assert list_identifiers(server) == (list(listed), False)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
 """Options of ``keystead up`` are combined with the choices of the first start."""
 
+import shlex
+import subprocess
 from collections.abc import Callable
 from ipaddress import ip_address
 from pathlib import Path
@@ -15,11 +17,14 @@ from keystead.admin.provision.up import (
     check_root_secrets_exist,
     run_all_services,
 )
+from keystead.bootstrap.supervisor.tls_servers import ensure_server_certificate
 from keystead.errors import ForbiddenError, OperatorError, UsageError
+from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Installation
 from keystead.host.listener import bind_listener
 from keystead.host.plan import StartupPlan
 from keystead.host.service_names import write_hsm_configuration
+from keystead.primitives.certificates import read_subject_names
 from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 
@@ -281,3 +286,20 @@ def test_other_hosts_are_not_served_without_tls(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(ForbiddenError, match="needs TLS"):
         run_all_services(make_options(tmp_path / "file" / "data", host="192.0.2.1"))
+
+
+def test_a_name_that_the_existing_kmip_certificate_lacks_is_reported_with_a_remedy(tmp_path: Path, capsys) -> None:
+    make_initialized_directory(tmp_path, "us-east-1")
+    ensure_server_certificate(tmp_path / "kmip", ["old.example"])
+
+    def start(name: str) -> str:
+        kmip = TlsServerSettings(port=0, tls_names=(name,))
+        with pytest.raises(OperatorError):  # the other region ends the start before any service runs
+            run_all_services(make_options(tmp_path, port=0, regions=("eu-west-1",), kmip=kmip))
+        return capsys.readouterr().err
+
+    assert not start("OLD.example")
+    warning = start("new.example")
+    assert "--kmip-tls-name was not applied: the existing certificate lacks new.example" in warning
+    subprocess.run(shlex.split(warning.rpartition(": ")[2]), check=True)
+    assert read_subject_names(ensure_server_certificate(tmp_path / "kmip", ["new.example"])) == ("new.example",)

@@ -15,7 +15,7 @@ VERSION_1 = b"PROXY TCP4 192.0.2.1 192.0.2.2 4000 7600\r\n"
 SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 
 
-async def exchange(trusted: str, header: bytes) -> bytes:
+async def exchange(trusted: str, header: bytes, report=pytest.fail) -> bytes:
     """Return the peer's address and the first line that a server sees; nothing if it closes the connection."""
 
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -27,7 +27,7 @@ async def exchange(trusted: str, header: bytes) -> bytes:
         listener,
         lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), respond),
         lambda: False,
-        proxies=TrustedProxies([trusted]),
+        proxies=TrustedProxies([trusted], report),
     )
     reader, writer = await asyncio.open_connection(*listener.getsockname())
     writer.write(header + b"the request\n")
@@ -66,7 +66,10 @@ def test_a_listed_proxy_names_the_client(header: bytes, client: str) -> None:
     ],
 )
 def test_a_listed_proxy_must_send_a_valid_header(header: bytes) -> None:
-    assert uvloop.run(exchange("127.0.0.1", header)) == b""
+    reasons: list[str] = []
+    assert uvloop.run(exchange("127.0.0.1", header, reasons.append)) == b""
+    (reason,) = reasons
+    assert reason.startswith("closed a connection from 127.0.0.1: the ")
 
 
 def test_anyone_elses_header_is_ordinary_data() -> None:
@@ -76,4 +79,4 @@ def test_anyone_elses_header_is_ordinary_data() -> None:
 @pytest.mark.parametrize("network", ["proxy.example", "0.0.0.0/0", "::/0"])
 def test_a_list_that_is_invalid_or_trusts_everyone_is_rejected(network: str) -> None:
     with pytest.raises(OperatorError, match="trusted_proxies"):
-        TrustedProxies([network])
+        TrustedProxies([network], pytest.fail)

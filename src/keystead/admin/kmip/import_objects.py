@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -42,6 +42,14 @@ class ObjectReport(msgspec.Struct, frozen=True):
     problems: list[str] = []
 
 
+class Listing(NamedTuple):
+    """The objects to copy."""
+
+    identifiers: list[str]
+    is_complete: bool = True
+    """False if the source neither counts its objects nor lists them in pages, so it may have shortened the list."""
+
+
 def locate_target(data: Path, address: str | None, authority: Path | None) -> tuple[str, Path | bytes]:
     """Return the address and the CA of Keystead's KMIP service, by default this host's; raises OperatorError."""
     if address is not None and authority is not None:
@@ -61,7 +69,7 @@ def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequ
             raise UsageError(f"{source.address} is both the source and the target", "name the old server as the source")
         new.negotiate_version()
         old.negotiate_version()
-        wanted = list(dict.fromkeys(identifiers)) or list_identifiers(old)
+        wanted, is_complete = Listing(list(dict.fromkeys(identifiers))) if identifiers else list_identifiers(old)
         reports = []
         for identifier in wanted:
             reports.append(import_object(old, new, identifier))
@@ -70,36 +78,39 @@ def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequ
     if as_json:
         print_json(reports)
     else:
-        _print_reports(reports)
+        _print_reports(reports, is_complete=is_complete)
+    if not is_complete:
+        print_message(
+            f"warning: the import may be incomplete: the source listed {len(wanted)} objects, but cannot confirm "
+            "that these are all",
+            "keep the old server until you have compared that number with its own; name missing objects with --id",
+        )
     if any(report.problems for report in reports):
         print_message("the import is incomplete, so keep the old server; this command can be repeated")
         return ExitStatus.FAILED
     return ExitStatus.DONE
 
 
-def list_identifiers(source: KmipConnection) -> list[str]:
+def list_identifiers(source: KmipConnection) -> Listing:
     """Return the IDs of all objects that a server shows to the client; raises OperatorError unless it has some."""
     advice = "name the objects with --id"
     try:
         found, total = _locate_all(source)
     except KmipError as error:
         raise OperatorError(f"the source does not list its objects: {error.message}", advice) from None
-    if len(found) < total:
+    if total is not None and len(found) < total:
         raise OperatorError(f"the source has {total} objects, but lists only {len(found)}", advice)
     if not found:
         raise NotFoundError("the source lists no objects", f"use the certificate that the client uses, or {advice}")
-    return found
+    return Listing(found, is_complete=total is not None)
 
 
-def _locate_all(source: KmipConnection) -> tuple[list[str], int]:
-    """Return the IDs, and how many objects the server says that it has, or 0."""
-    try:
-        first, needs_pages = source.call(Operation.LOCATE), False
-    except KmipError as error:
-        if error.reason != Reason.RESPONSE_TOO_LARGE:
-            raise
-        first, needs_pages = _locate_page(source, 0), True
+def _locate_all(source: KmipConnection) -> tuple[list[str], int | None]:
+    """Return the IDs, and how many objects the server has; None if it does not tell."""
+    first, needs_pages = _locate_first(source)
     found = dict.fromkeys(_read_identifiers(first))
+    counted = first.find(Tag.LOCATED_ITEMS)
+    total = None if counted is None else counted.as_integer()
     # A server may shorten a list without saying so.
     while found:
         try:
@@ -108,14 +119,44 @@ def _locate_all(source: KmipConnection) -> tuple[list[str], int]:
             if needs_pages or error.reason == Reason.GENERAL_FAILURE:
                 raise
             break  # KMIP has Offset Items only since 1.3
+        if not page:
+            return list(found), total or len(found)
         if all(identifier in found for identifier in page):
-            if page and needs_pages:
+            if needs_pages:
                 raise KmipError(Reason.RESPONSE_TOO_LARGE, "There are too many, and it ignores Offset Items.")
             break
         found |= dict.fromkeys(page)
         needs_pages = True
-    total = first.find(Tag.LOCATED_ITEMS)
-    return list(found), 0 if total is None else total.as_integer()
+    found |= dict.fromkeys(_locate_without_offset(source, len(found)))
+    # A count that is lower than the list was only the size of the first response.
+    return list(found), None if total is None or total < len(found) else total
+
+
+def _locate_first(source: KmipConnection) -> tuple[Item, bool]:
+    """Return the first response, and whether the whole list is known to need several."""
+    try:
+        return source.call(Operation.LOCATE), False
+    except KmipError as error:
+        if error.reason != Reason.RESPONSE_TOO_LARGE:
+            raise
+        return _locate_page(source, 0), True
+
+
+def _locate_without_offset(source: KmipConnection, known_count: int) -> list[str]:
+    """Ask for ever longer lists, because some servers shorten a list only if the client sets no limit."""
+    listed: list[str] = []
+    limit = known_count + 1
+    while True:
+        try:
+            payload = source.call(Operation.LOCATE, ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, limit))
+        except KmipError as error:
+            if listed or error.reason == Reason.RESPONSE_TOO_LARGE:  # the first list was shortened
+                raise
+            return []
+        listed = _read_identifiers(payload)
+        if len(listed) < limit:
+            return listed
+        limit *= 2
 
 
 def _locate_page(source: KmipConnection, offset: int) -> Item:
@@ -185,13 +226,16 @@ def _list_differences(target: KmipConnection, reference: Item, expected: Sequenc
     ]
 
 
-def _print_reports(reports: Sequence[ObjectReport]) -> None:
+def _print_reports(reports: Sequence[ObjectReport], *, is_complete: bool) -> None:
     for report in reports:
         verdict = "not copied" if report.outcome == "failed" else "incomplete"
         for problem in report.problems:
             print_lines(f"{report.id}: {verdict}: {problem}")
     counts = Counter(report.outcome for report in reports)
+    missing = f"{counts['failed']} not copied"
+    if not is_complete:
+        missing = f"{counts['failed']} failed, an unknown number not listed"
     print_lines(
         f"{counts['copied']} copied and compared, {counts['present']} already here and compared, "
-        f"{counts['destroyed']} destroyed at the source, {counts['failed']} not copied"
+        f"{counts['destroyed']} destroyed at the source, {missing}"
     )

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import socket
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
@@ -17,7 +18,7 @@ from keystead.host import cores, directory_stamp, endpoint, service_names, termi
 from keystead.host.advice import format_command
 from keystead.host.config import request_quotas, schema
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
-from keystead.host.config.service_table import HostSettings, TlsServerSettings, select_tls_servers
+from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, HostSettings, TlsServerSettings, select_tls_servers
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
     DEFAULT_REGION,
@@ -80,6 +81,7 @@ def run_all_services(options: UpOptions) -> int:
     lock = directory.lock()
     try:
         directory_stamp.write_stamp(directory.path)
+        _warn_about_unapplied_tls_names(directory.path, options)
         with ExitStack() as listeners:
             timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
             listener = listeners.enter_context(
@@ -161,16 +163,21 @@ def _bind_identity_service_port(host: str, front_end_port: int) -> socket.socket
     return bind_listener(host, 0)
 
 
-def show_environment(data: Path, *, as_json: bool) -> int:
-    """Print the environment variables that point AWS clients at the service."""
-    variables = endpoint.build_client_environment(data.resolve())
-    if as_json:
-        terminal.print_json(variables)
-    else:
-        terminal.print_lines(*terminal.format_export_commands(variables))
-    if "AWS_ACCESS_KEY_ID" not in variables:
-        terminal.print_message(f"the root user's access key is not kept here: {endpoint.suggest_new_access_key(data)}")
-    return terminal.ExitStatus.DONE
+def _warn_about_unapplied_tls_names(data: Path, options: UpOptions) -> None:
+    for service, server in select_tls_servers(options).items():
+        certificate = data / service / TLS_CERTIFICATE_FILE
+        if not server.tls_names or not certificate.exists():
+            continue
+        try:
+            known = {name.lower() for name in read_certificate_names(certificate)}
+        except NotFoundError:
+            continue  # the service reports a damaged certificate
+        if missing := [name for name in server.tls_names if name.lower() not in known]:
+            terminal.print_message(
+                f"warning: --{service}-tls-name was not applied: the existing certificate lacks {', '.join(missing)}",
+                "clients pin that certificate, so each of them would need the new one",
+                f"to replace it at the next start: rm {shlex.quote(str(certificate))}",
+            )
 
 
 def build_plan(
