@@ -209,3 +209,11 @@ def test_the_kmip_service_records_the_client(proxied: Service, tmp_path: Path) -
 def test_a_proxy_that_is_not_listed_fails_its_health_check(proxied: Service, tmp_path: Path, name: str) -> None:
     with run_haproxy(proxied, name, tmp_path, source=OTHER_PROXY, check="L6RSP"):
         pass
+
+
+@pytest.mark.parametrize("name", LISTENERS)
+def test_a_connection_without_its_proxy_header_is_logged(proxied: Service, name: str) -> None:
+    port = tomllib.loads((proxied.data / "run" / f"{name}.toml").read_text())["port"]
+    with socket.create_connection(("127.0.0.1", port), source_address=(PROXY, 0)) as connection:
+        connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        wait_until(lambda: "proxy_header_refused" in (proxied.data / "logs" / f"{name}.log").read_text())

@@ -114,7 +114,10 @@ def test_the_domain_key_needed_by_a_database_from_before_a_rotation_is_reported(
         roles.wait_until_served()
         with pytest.raises(ClientError):
             roles.create_client(retries={"total_max_attempts": 1}).decrypt(CiphertextBlob=ciphertext)
-        advice = f"keystead domain request reinstate-domain-key {old.hex()[:16]}, then keystead rotation begin"
+        advice = (
+            f"keystead domain request --data {roles.data} reinstate-domain-key {old.hex()[:16]}, "
+            f"then keystead rotation begin --data {roles.data}"
+        )
         assert advice in run_keystead_command("status", "--data", str(roles.data)).stdout
         health = subprocess.run(
             [sys.executable, "-m", "keystead", "health", "--config", "run/coordinator.toml"],

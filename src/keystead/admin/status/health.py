@@ -1,6 +1,7 @@
 """``keystead health``: liveness and readiness probes for service managers."""
 
 import asyncio
+import os
 from pathlib import Path
 
 import msgspec
@@ -43,6 +44,8 @@ def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool)
 
         problem = asyncio.run(check_module_versions(config))
         health = HealthReport(live=True, ready=not problem, problem=problem)
+    if health.problem:
+        health = msgspec.structs.replace(health, problem=_complete_advice(health.problem, config))
     if as_json:
         print_json(health)
     else:
@@ -51,6 +54,18 @@ def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool)
     if not health.live:
         return ExitStatus.UNREACHABLE
     return ExitStatus.DONE if health.ready or live else ExitStatus.WAITING
+
+
+def _complete_advice(problem: str, config: Path) -> str:
+    """Name the data directory in advised commands, if the configuration is in one, as under ``keystead up``."""
+    from keystead.host import advice, data_directory  # noqa: PLC0415 - the probe of a healthy service needs neither
+
+    data = config.absolute().parent.parent
+    if not os.path.lexists(data / data_directory.INSTALLATION_FILE):
+        return problem
+    selection = advice.Selection(data=data, main_data=data_directory.find_main_data_directory(data))
+    with advice.select_installation(selection):
+        return advice.complete_commands(problem)
 
 
 def _describe_missing_response(config: Path) -> str:
