@@ -1,27 +1,31 @@
 """``keystead key``, ``encrypt`` and ``decrypt`` against a running installation."""
 
+import hmac
 import io
 import json
 import os
 import pty
 import random
+import shlex
 import subprocess
 import sys
 import uuid
+from base64 import b64decode, b64encode
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
 import pytest
 from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from keystead.cli.app import run_cli
-from keystead.client import key_changes, key_reports, messages
+from keystead.client import files, key_changes, key_reports, messages
 from keystead.client.connection import create_client
 from keystead.errors import KeysteadError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
+from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, Service
 
 pytestmark = pytest.mark.slow
@@ -38,14 +42,20 @@ class Shell:
 
     def __init__(self, capture: pytest.CaptureFixture[str]) -> None:
         self._capture = capture
+        self.messages = ""
 
     def run(self, *arguments: str, status: ExitStatus = ExitStatus.DONE) -> str:
         """Return the standard output of a command that succeeds, or the standard error of one that fails."""
         self._capture.readouterr()
         actual = run_cli(list(arguments))
         printed = self._capture.readouterr()
+        self.messages = printed.err
         assert actual == status, printed.err
         return printed.err if status else printed.out
+
+    def follow_advice(self, status: ExitStatus = ExitStatus.DONE) -> str:
+        """Run the last command that the previous one has named."""
+        return self.run(*shlex.split(self.messages.rpartition(" keystead ")[2].splitlines()[0]), status=status)
 
     def read_json(self, *arguments: str):
         return json.loads(self.run(*arguments, "--json"))
@@ -118,7 +128,7 @@ def test_create_refuses_an_existing_name_and_changes_nothing(shell: Shell, clien
 
 
 def test_a_key_that_loses_the_race_for_its_name_is_discarded(shell: Shell, name: str, monkeypatch) -> None:
-    monkeypatch.setattr(key_changes, "_is_known_alias", lambda *_: False)
+    monkeypatch.setattr(key_changes, "find_key", lambda *_: None)
     monkeypatch.setattr(key_reports, "_SEARCH_PAGE_SIZE", 1)
     assert "already exists" in shell.run("key", "create", name, "--tag", f"x={name}", status=ExitStatus.REFUSED)
     listed = [(key["names"], key["state"]) for key in shell.read_json("key", "list", name)]
@@ -341,3 +351,139 @@ def test_a_signature_verifies_in_the_service_offline_and_with_openssl(shell: She
     shell.run("verify", "--public-key", "other", "file", status=ExitStatus.REFUSED)
     if digest:
         subprocess.run(["openssl", "dgst", digest, "-verify", "public", "-signature", "file.sig", "file"], check=True)
+
+
+@pytest.mark.parametrize("size", [0, FRAME_BYTES, len(PLAINTEXT)])
+def test_reencrypt_keeps_keys_context_mode_and_links(shell: Shell, client, name: str, size: int) -> None:
+    second = shell.run("key", "create", f"{name}-2").strip()
+    Path("plain").write_bytes(PLAINTEXT[:size])
+    shell.run("encrypt", "plain", "-k", name, "-k", second, "--context", "a=b", "-o", "file")
+    Path("file").chmod(0o440)
+    Path("link").symlink_to("file")
+    before, header = Path("file").read_bytes(), shell.read_json("inspect", "file")
+    shell.run("reencrypt", "link")
+    assert Path("file").read_bytes() != before
+    assert decrypt(client, Path("file").read_bytes()) == PLAINTEXT[:size]
+    assert shell.read_json("inspect", "file") == header
+    assert Path("file").stat().st_mode & 0o777 == 0o440
+    assert f"{name}-2 ({second})" in shell.run("inspect", "file")
+
+
+def test_reencrypt_keeps_a_key_that_may_only_encrypt(shell: Shell, client, name: str) -> None:
+    escrow, main = sorted([get_metadata(client, name)["Arn"], shell.run("key", "create", f"{name}-2").strip()])
+    statement = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Resource": "*"}
+    policy = {"Version": "2012-10-17", "Statement": statement | {"Action": ["kms:Encrypt", "kms:PutKeyPolicy"]}}
+    client.request("PutKeyPolicy", KeyId=escrow, Policy=json.dumps(policy))
+    shell.run("encrypt", os.devnull, "-k", main, "-k", escrow, "-o", "file")
+    assert shell.read_json("reencrypt", "file")[0]["keys"] == [main, escrow]
+
+
+def test_reencrypt_gives_up_a_key_only_when_told_to(shell: Shell, name: str) -> None:
+    second = shell.run("key", "create", f"{name}-2").strip()
+    shell.run("encrypt", os.devnull, "-k", name, "-k", second, "--context", "a=1", "--context", "b=2", "-o", "file")
+    before = Path("file").read_bytes()
+    shell.run("key", "disable", name)
+    assert "--key" in shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
+    assert Path("file").read_bytes() == before
+    shell.run("reencrypt", "file", "-k", second, "--context", "c=3", "--remove-context", "a", "--mode", "644")
+    (header,) = shell.read_json("inspect", "file")
+    assert (header["keys"], header["context"]) == ([second], {"b": "2", "c": "3"})
+    assert Path("file").stat().st_mode & 0o777 == 0o644
+
+
+def test_reencrypt_leaves_bad_files_untouched_and_continues(shell: Shell, client, name: str) -> None:
+    good = encrypt(client, name, PLAINTEXT)
+    bad = {"cut": good[:-1], "longer": good + b"x", "empty": b"", "foreign": good.replace(b"aws-kms", b"raw-aes")}
+    for file, content in {**bad, "good": good}.items():
+        Path(file).write_bytes(content)
+    printed = shell.run("reencrypt", *bad, "missing", ".", "-", "good", status=ExitStatus.FAILED)
+    assert "7 of 8 files" in printed
+    assert "raw-aes, which cannot be kept" in printed
+    assert Path("good").read_bytes() != good
+    assert {file.name: file.read_bytes() for file in Path().iterdir() if file.name != "good"} == bad
+
+
+def test_reencrypt_keeps_what_another_program_writes_meanwhile(shell: Shell, client, name: str, monkeypatch) -> None:
+    Path("file").write_bytes(encrypt(client, name, b"old"))
+    write = files.write_with_progress
+    monkeypatch.setattr(files, "write_with_progress", lambda *args: (write(*args), Path("file").write_text("newer")))
+    shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
+    assert Path("file").read_text() == "newer"
+
+
+def test_an_empty_stream_does_not_replace_an_encrypted_file(shell: Shell, client, name: str) -> None:
+    Path("file").write_bytes(encrypt(client, name, b"kept"))
+    shell.run("encrypt", os.devnull, "-k", name, "-o", "file", "--force", status=ExitStatus.REFUSED)
+    shell.follow_advice()
+    assert decrypt(client, Path("file").read_bytes()) == b"kept"
+
+
+def test_only_old_keys_without_a_use_are_listed_as_unused(shell: Shell, client, name: str) -> None:
+    assert shell.read_json("key", "list", name, "--unused", "1") == []
+    assert "never" in shell.run("key", "list", name, "--unused", "0")
+    assert "stored data may still need" in shell.messages
+    encrypt(client, name, b"")
+    wait_until(lambda: shell.read_json("key", "list", name, "--unused", "0") == [])
+
+
+def test_delete_warns_of_recent_use_and_the_advice_undoes_it(shell: Shell, client, name: str, monkeypatch) -> None:
+    Path("file").write_bytes(encrypt(client, name, b"kept"))
+    wait_until(lambda: shell.read_json("key", "list", name, "--unused", "0") == [])
+    type_at_next_prompt(monkeypatch, "no")
+    assert "used recently" in shell.run("key", "delete", name, status=ExitStatus.REFUSED)
+    shell.run("key", "delete", name, "--yes")
+    assert "key undelete" in shell.run("key", "create", name, status=ExitStatus.REFUSED)
+    for _state in ("pending deletion", "disabled"):
+        shell.run("decrypt", "file", status=ExitStatus.REFUSED)
+        shell.follow_advice()
+    assert shell.run("decrypt", "file") == "kept"
+
+
+def test_the_advice_for_a_suspended_key_reinstates_it(shell: Shell, name: str) -> None:
+    shell.run("key", "allow", name, "suspend")
+    shell.run("key", "suspend", name, "--sealed-key", "FILE", "--yes")
+    assert "key enable" not in shell.run("key", "rotate", name, status=ExitStatus.REFUSED)
+    shell.follow_advice()
+    shell.run("key", "rotate", name)
+
+
+def test_undelete_names_the_quorum_for_a_key_that_is_gone(shell: Shell, client, name: str) -> None:
+    arn = get_metadata(client, name)["Arn"]
+    shell.run("key", "allow", name, "shred")
+    shell.run("key", "shred", name, "--yes")
+    assert f"domain request undelete-keys {arn}" in shell.run("key", "undelete", arn, status=ExitStatus.NOT_FOUND)
+    assert "undelete-keys KEY_ID" in shell.run("key", "undelete", name, status=ExitStatus.NOT_FOUND)
+
+
+@pytest.mark.parametrize("encoding", [serialization.Encoding.PEM, serialization.Encoding.DER], ids=["PEM", "DER"])
+def test_an_imported_private_key_has_the_same_public_key(shell: Shell, encoding) -> None:
+    layout = (encoding, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
+    for key in (ec.generate_private_key(ec.SECP521R1()), rsa.generate_private_key(65537, 2048)):
+        name = f"key-{uuid.uuid4().hex}"
+        Path("key").write_bytes(key.private_bytes(*layout))
+        shell.run("key", "import", name, "key", "--spec", "RSA_4096", status=ExitStatus.REFUSED)
+        shell.run("key", "import", name, "key", "--usage", "SIGN_VERIFY")
+        assert serialization.load_pem_public_key(shell.run("key", "public", name).encode()) == key.public_key()
+
+
+def test_removed_material_is_imported_again_as_advised(shell: Shell, client) -> None:
+    name = f"key-{uuid.uuid4().hex}"
+    Path("raw").write_bytes(PLAINTEXT[:32])
+    Path("FILE").write_bytes(b64encode(PLAINTEXT[:32]) + b"\r\n")
+    arn = shell.run("key", "import", name, "raw").strip()
+    assert "already exists" in shell.run("key", "import", name, "raw", status=ExitStatus.REFUSED)
+    Path("file").write_bytes(encrypt(client, name, b"kept"))
+    client.request("DeleteImportedKeyMaterial", KeyId=arn)
+    shell.run("key", "import", name, "raw", "--tag", "a=b", status=ExitStatus.REFUSED)
+    shell.run("decrypt", "file", status=ExitStatus.REFUSED)
+    shell.follow_advice()
+    assert shell.run("decrypt", "file") == "kept"
+
+
+def test_the_encoding_of_an_hmac_key_is_never_guessed(shell: Shell, client) -> None:
+    Path("key").write_text(PLAINTEXT[:32].hex())
+    command = ("key", "import", f"key-{uuid.uuid4().hex}", "key", "--spec", "HMAC_256")
+    assert "--encoding" in shell.run(*command, status=ExitStatus.REFUSED)
+    arn = shell.run(*command, "--encoding", "hex").strip()
+    mac = client.request("GenerateMac", KeyId=arn, Message=b"m", MacAlgorithm="HMAC_SHA_256")["Mac"]
+    assert b64decode(mac) == hmac.digest(PLAINTEXT[:32], b"m", "sha256")

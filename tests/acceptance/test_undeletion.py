@@ -40,7 +40,7 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
         arn, blob = create_pending_key(service.create_client())
         shredded, _ = create_pending_key(service.create_client())
         run(original, "key", "shred", shredded, "--yes")
-        assert f"cancel-key-deletion --key-id {arn}" in undelete(original, arn).stderr
+        assert f"keystead key undelete {arn}" in undelete(original, arn).stderr
         (advised,) = re.findall(
             r"keystead (audit .*)", undelete(original, "11111111-1111-8111-8111-111111111111").stderr
         )

@@ -107,6 +107,8 @@ def show_version(*, as_json: JsonOption = False) -> None:
 
 app.command()(files.encrypt)
 app.command()(files.decrypt)
+app.command()(files.reencrypt)
+app.command()(files.inspect)
 app.command()(signatures.sign)
 app.command()(signatures.verify)
 app.command()(host.up)
@@ -239,7 +241,7 @@ COMMAND_GROUPS: Final = (
 """The modules that define command groups."""
 HELP_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "For people who use keys": (
-        *("key", "encrypt", "decrypt", "sign", "verify"),
+        *("key", "encrypt", "decrypt", "reencrypt", "inspect", "sign", "verify"),
         *("console", "env", "login", "signer", "client-model"),
     ),
     "For administrators of accounts": ("access", "principal", "policy", "audit", "usage", "objects", "kmip"),

@@ -1,17 +1,20 @@
-"""``keystead encrypt`` and ``keystead decrypt``: files and pipes in the format of the AWS Encryption SDK."""
+"""The commands for files and pipes in the format of the AWS Encryption SDK."""
 
+import re
 from typing import Annotated
 
 import typer
 
 from keystead.cli.connection_options import add_connection_options
 from keystead.cli.options import JsonOption, parse_unique_pairs
+from keystead.errors import UsageError
 from keystead.host.client_options import ConnectionOptions
 
 SourceArgument = Annotated[str, typer.Argument(metavar="FILE", help="The file to read, or - for standard input.")]
 OutputOption = Annotated[
     str, typer.Option("--output", "-o", metavar="FILE", help="The file to write, or - for standard output.")
 ]
+FilesArgument = Annotated[list[str], typer.Argument(metavar="FILE...", help="The encrypted files.")]
 ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite the output file if it exists.")]
 
 
@@ -71,3 +74,46 @@ def decrypt(
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(source=source, output=output, keys=key or (), context=pairs, force=force, as_json=as_json)
     raise typer.Exit(decrypt_file(connection, options))
+
+
+@add_connection_options
+def reencrypt(
+    files: FilesArgument,
+    *,
+    key: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--key", "-k", metavar="KEY", help="Replace all keys of each file with this one. Can be repeated."
+        ),
+    ] = None,
+    context: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME=VALUE", help="Add or change this pair of the context. Can be repeated."),
+    ] = None,
+    remove_context: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="Remove this pair from the context. Can be repeated.")
+    ] = None,
+    mode: Annotated[str | None, typer.Option(metavar="OCTAL", help="New file permissions, such as 640.")] = None,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
+    """Encrypt files again in place, with new data keys. By default, they keep their keys, context and permissions."""
+    from keystead.client.reencryption import Changes, reencrypt_files
+
+    if mode is not None and not re.fullmatch(r"0?[0-7]{3}", mode):
+        raise UsageError(f"--mode {mode} is not a file mode", "use three octal digits, such as 640")
+    changes = Changes(
+        keys=key or (),
+        context=parse_unique_pairs(context, "--context"),
+        removed_context=remove_context or (),
+        mode=None if mode is None else int(mode, 8),
+    )
+    raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
+
+
+@add_connection_options
+def inspect(files: FilesArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
+    """Show the keys and context of encrypted files without decrypting them. Only the keys' names need credentials."""
+    from keystead.client.file_headers import inspect_files
+
+    raise typer.Exit(inspect_files(connection, files, as_json=as_json))

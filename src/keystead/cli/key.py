@@ -19,10 +19,34 @@ class ActionNeedingExplicitAllow(StrEnum):
     SUSPEND = "suspend"
 
 
+class MaterialEncoding(StrEnum):
+    """How a file holds a symmetric or HMAC key."""
+
+    RAW = "raw"
+    HEX = "hex"
+    BASE64 = "base64"
+
+
+DescriptionOption = Annotated[str | None, typer.Option(metavar="TEXT", help="What the key is for.")]
+TagOption = Annotated[list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag. Can be repeated.")]
+UsageOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME",
+        help="Key usage, such as SIGN_VERIFY. Not needed if the spec has only one.",
+        show_default="ENCRYPT_DECRYPT",
+    ),
+]
+PolicyOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", help="File with the key policy (JSON).", show_default="kms:* for the account"),
+]
 KeyArgument = Annotated[str, typer.Argument(help="Name, ID or ARN of the key.")]
 YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 
-app = typer.Typer(name="key", help="Create, list, rotate, disable, suspend and shred keys.", no_args_is_help=True)
+app = typer.Typer(
+    name="key", help="Create, import, list, rotate, suspend, delete and shred keys.", no_args_is_help=True
+)
 
 
 @app.command()
@@ -30,24 +54,14 @@ app = typer.Typer(name="key", help="Create, list, rotate, disable, suspend and s
 def create(
     name: Annotated[str, typer.Argument(help="Name of the key, which becomes the alias alias/NAME.")],
     *,
-    description: Annotated[str | None, typer.Option(metavar="TEXT", help="What the key is for.")] = None,
-    tag: Annotated[list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag. Can be repeated.")] = None,
+    description: DescriptionOption = None,
+    tag: TagOption = None,
     spec: Annotated[
         str | None,
         typer.Option(metavar="NAME", help="Key spec, such as ECC_NIST_P256.", show_default="SYMMETRIC_DEFAULT"),
     ] = None,
-    usage: Annotated[
-        str | None,
-        typer.Option(
-            metavar="NAME",
-            help="Key usage, such as SIGN_VERIFY. Not needed if the spec has only one.",
-            show_default="ENCRYPT_DECRYPT",
-        ),
-    ] = None,
-    policy: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="File with the key policy (JSON).", show_default="kms:* for the account"),
-    ] = None,
+    usage: UsageOption = None,
+    policy: PolicyOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -65,6 +79,31 @@ def create(
     raise typer.Exit(create_key(connection, key, as_json=as_json))
 
 
+@app.command("import")
+@add_connection_options
+def import_(  # noqa: PLR0913 - one for each option
+    name: Annotated[str, typer.Argument(help="Name of the new key, or an existing key that is pending import.")],
+    file: Annotated[Path, typer.Argument(help="A private key in PEM or DER, or a symmetric or HMAC key.")],
+    *,
+    description: DescriptionOption = None,
+    tag: TagOption = None,
+    spec: Annotated[str | None, typer.Option(metavar="NAME", help="Key spec. Only needed for HMAC keys.")] = None,
+    usage: UsageOption = None,
+    encoding: Annotated[MaterialEncoding | None, typer.Option(help="Only needed for HMAC keys in text files.")] = None,
+    policy: PolicyOption = None,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
+    """Import your own key material, which is wrapped on this computer, and print the key's ARN."""
+    from keystead.client.key_changes import CreateKeyOptions, read_policy_file
+    from keystead.client.key_import import import_key
+
+    tags = parse_unique_pairs(tag, "--tag")
+    text = None if policy is None else read_policy_file(policy)
+    key = CreateKeyOptions(name=name, description=description, spec=spec, usage=usage, tags=tags, policy=text)
+    raise typer.Exit(import_key(connection, key, file, encoding, as_json=as_json))
+
+
 @app.command("list")
 @add_connection_options
 def list_(
@@ -72,12 +111,18 @@ def list_(
         list[str] | None, typer.Argument(help="Only keys with all these words in their names, IDs or tags.")
     ] = None,
     *,
+    unused: Annotated[
+        int | None,
+        typer.Option(metavar="DAYS", min=0, help="Only keys that are this old, and were not used for this long."),
+    ] = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """List the keys of your account. Requires the permission keystead:SearchKeys."""
-    from keystead.client.key_reports import list_keys
+    from keystead.client.key_reports import list_keys, list_unused_keys
 
+    if unused is not None:
+        raise typer.Exit(list_unused_keys(connection, words or [], unused, as_json=as_json))
     raise typer.Exit(list_keys(connection, words or [], as_json=as_json))
 
 
@@ -132,6 +177,31 @@ def enable(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOpti
     from keystead.client.key_changes import run_key_operation
 
     raise typer.Exit(run_key_operation(connection, key, "EnableKey", "enabled", as_json=as_json))
+
+
+@app.command()
+@add_connection_options
+def delete(
+    key: KeyArgument,
+    *,
+    days: Annotated[int, typer.Option(min=7, max=30, help="Days until the key is deleted.")] = 30,
+    yes: YesOption = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
+    """Block a key, and schedule its deletion. If it was used recently, warns, and asks on a terminal."""
+    from keystead.client.key_deletion import delete_key
+
+    raise typer.Exit(delete_key(connection, key, days, confirmed=yes, as_json=as_json))
+
+
+@app.command()
+@add_connection_options
+def undelete(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
+    """Cancel a key's scheduled deletion. The key stays disabled."""
+    from keystead.client.key_deletion import undelete_key
+
+    raise typer.Exit(undelete_key(connection, key, as_json=as_json))
 
 
 @app.command("allow")

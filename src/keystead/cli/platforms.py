@@ -8,8 +8,8 @@ from keystead.cli.app import build_cli, run_cli
 from keystead.host.terminal import ExitStatus, print_message, use_utf8_and_line_feeds
 
 CLIENT_COMMANDS: Final = (
-    *("key", "encrypt", "decrypt", "sign", "verify", "login", "console", "access import", "client-model"),
-    *("help", "version"),
+    *("key", "encrypt", "decrypt", "reencrypt", "inspect", "sign", "verify", "login", "console"),
+    *("access import", "client-model", "help", "version"),
 )
 _HELP_OPTIONS: Final = frozenset(("-h", "--help"))
 

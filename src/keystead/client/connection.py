@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from keystead import errors
+from keystead.client.state_advice import suggest_way_out
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
@@ -27,10 +28,20 @@ if TYPE_CHECKING:
 @contextmanager
 def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
     """Yield a KMS client, and convert any ServiceError raised in the ``with`` block into an OperatorError."""
+    client = create_client(options, user_agent="keystead")
+    with explain_service_errors(client):
+        yield client
+
+
+@contextmanager
+def explain_service_errors(client: "KmsClient") -> Iterator[None]:
+    """Convert a ServiceError into an OperatorError that says what to do."""
     try:
-        yield create_client(options, user_agent="keystead")
+        yield
     except errors.ServiceError as error:
         kind, next_step = _explain_error_code(error.code)
+        if error.code in {"DisabledException", "KMSInvalidStateException"}:
+            kind, next_step = errors.ForbiddenError, suggest_way_out(client, error.message or "")
         raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
 
 
@@ -55,13 +66,12 @@ def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
         ),
         "NotFoundException": (
             errors.NotFoundError,
-            f"check the name and --region; {format_command('key', 'list')} shows the keys",
+            (
+                f"check the name and --region; {format_command('key', 'list')} shows the keys; "
+                f"for a deleted key: {format_command('key', 'undelete', 'KEY')}"
+            ),
         ),
-        "DisabledException": (
-            errors.ForbiddenError,
-            f"use {format_command('key', 'enable')}, or {format_command('key', 'reinstate')} if it is suspended",
-        ),
-        "KMSInvalidStateException": (errors.ForbiddenError, f"see the key's state with {show}"),
+        "IncorrectKeyMaterialException": (errors.ForbiddenError, "check that the file has the material of this key"),
         "InvalidKeyUsageException": (
             errors.ForbiddenError,
             "use a key with the spec SYMMETRIC_DEFAULT to encrypt, and one with the usage SIGN_VERIFY to sign",

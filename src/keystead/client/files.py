@@ -2,8 +2,9 @@
 
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from pathlib import Path
 from typing import BinaryIO, Final
 
 import msgspec
@@ -23,6 +24,7 @@ from keystead.client.streams import (
     open_output,
     open_source,
 )
+from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
 from keystead.output.rich_console import create_transfer_progress_bar
@@ -49,9 +51,7 @@ def encrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
     """Encrypt a file or standard input."""
     if is_standard_output(options.output) and os.isatty(STDOUT_DESCRIPTOR):
         raise errors.UsageError("refusing to write encrypted data to a terminal", "name a file with --output")
-    for name in options.context:
-        if name.startswith(_RESERVED_CONTEXT_PREFIX):
-            raise errors.UsageError(f"the AWS Encryption SDK reserves the context name {name}", "choose another name")
+    require_unreserved_context(options.context)
     try:
         return _encrypt_or_decrypt(connection, options, messages.encrypt_stream, "encrypted")
     except errors.FormatError as error:
@@ -77,9 +77,7 @@ def _encrypt_or_decrypt(
     transform: Callable[[messages.ByteReader, messages.DataKeyProvider], Iterator[bytes]],
     result: str,
 ) -> int:
-    names = list(dict.fromkeys(map(expand_key_name, options.keys)))
-    if len(names) > messages.MAX_DATA_KEYS:
-        raise errors.UsageError(f"--key is given {len(names)} times", f"name at most {messages.MAX_DATA_KEYS} keys")
+    names = expand_key_names(options.keys)
     if options.as_json and is_standard_output(options.output):
         raise errors.UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
     reopen_closed_standard_streams()
@@ -89,9 +87,11 @@ def _encrypt_or_decrypt(
         open_output(options.output, source, force=options.force) as target,
     ):
         keys = messages.DataKeyProvider(client, names, options.context)
-        write = _write_to_terminal if target.isatty() else _write_with_progress
+        write = _write_to_terminal if target.isatty() else write_with_progress
         write(transform(source, keys), source, target)
-    arns = [keys.key_arn, *(key.key_arn for key in keys.further_keys if key.key_arn)]
+        if source.size is None and not source.bytes_read and not is_stream(options.output):
+            _refuse_to_empty_encrypted_file(options.output)
+    arns = keys.key_arns
     if options.as_json:
         print_json({"output": options.output, "key": keys.key_arn, "keys": arns, "input_bytes": source.bytes_read})
     elif options.output != STANDARD_STREAM_ARGUMENT:
@@ -99,7 +99,38 @@ def _encrypt_or_decrypt(
     return ExitStatus.DONE
 
 
-def _write_with_progress(chunks: Iterator[bytes], source: CountingSource, target: BinaryIO) -> None:
+def require_unreserved_context(names: Iterable[str]) -> None:
+    """Raise UsageError if a name in an encryption context belongs to the library."""
+    for name in names:
+        if name.startswith(_RESERVED_CONTEXT_PREFIX):
+            raise errors.UsageError(f"the AWS Encryption SDK reserves the context name {name}", "choose another name")
+
+
+def expand_key_names(keys: Iterable[str]) -> list[str]:
+    """Return the distinct values of ``--key`` as the API expects them; raises UsageError."""
+    names = list(dict.fromkeys(map(expand_key_name, keys)))
+    if len(names) > messages.MAX_DATA_KEYS:
+        raise errors.UsageError(f"--key is given {len(names)} times", f"name at most {messages.MAX_DATA_KEYS} keys")
+    return names
+
+
+def _refuse_to_empty_encrypted_file(output: str) -> None:
+    """Raise ForbiddenError if the output is an encrypted file. A pipe is usually empty because its writer failed."""
+    if not Path(output).exists():
+        return
+    try:
+        with open_source(output) as existing:
+            messages.read_header(existing)
+    except errors.FormatError:
+        return
+    raise errors.ForbiddenError(
+        f"the input is empty, so the encrypted file {output} was not replaced",
+        f"to empty it, remove it first; to re-encrypt it: {format_command('reencrypt', output)}",
+    )
+
+
+def write_with_progress(chunks: Iterator[bytes], source: CountingSource, target: BinaryIO) -> None:
+    """Write the chunks, and show how much of a large input has been read."""
     with ExitStack() as stack:
         bar, is_shown = create_transfer_progress_bar(), False
         task = bar.add_task("", total=source.size)

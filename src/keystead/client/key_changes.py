@@ -1,12 +1,11 @@
 """The subcommands of ``keystead key`` that create or change a key."""
 
 import json
-import shlex
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from getpass import getpass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -34,6 +33,12 @@ _PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The permissions that ``kms:*`` does not include, by their name in ``keystead key allow``."""
 _MIN_DELETION_WINDOW_DAYS: Final = 7
+_DEFINITE_REFUSALS: Final = (
+    "AlreadyExistsException",
+    "AccessDeniedException",
+    "IncorrectKeyMaterialException",
+    "LimitExceededException",
+)
 
 
 class CreateKeyOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,18 +60,26 @@ def read_policy_file(path: Path) -> str:
         raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
 
-def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bool) -> int:
+def create_key(
+    options: ConnectionOptions,
+    key: CreateKeyOptions,
+    *,
+    import_material: Callable[[str], None] | None = None,
+    as_json: bool,
+) -> int:
     """Create a key with an alias, and print its ARN.
 
     This calls CreateKey and then CreateAlias. The extension Keystead.CreateKey would do both in one request, but if the
     name already exists, it rotates that key instead of failing.
+
+    ``import_material`` is called with the ARN before the key gets its name, so a failed import leaves the name free.
     """
     alias = build_new_alias(key.name)
     usage = key.usage or _infer_usage(key.spec)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
     with connect(options) as client:
-        if _is_known_alias(client, alias):
-            raise _build_name_taken_error(key.name)
+        if existing := find_key(client, alias):
+            raise build_name_taken_error(key.name, existing["KeyState"])
         metadata = client.request(
             "CreateKey",
             Description=key.description,
@@ -74,13 +87,17 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
             KeyUsage=usage,
             Tags=tags or None,
             Policy=key.policy,
+            Origin=None if import_material is None else "EXTERNAL",
         )["KeyMetadata"]
         try:
+            if import_material is not None:
+                import_material(metadata["Arn"])
+                metadata["KeyState"] = "Enabled"
             client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
         except errors.ServiceError as error:
             _discard_key_without_alias(client, metadata["Arn"], error)
             if error.code == "AlreadyExistsException":
-                raise _build_name_taken_error(key.name) from None
+                raise build_name_taken_error(key.name) from None
             raise
         except errors.OperatorError:
             print_message(f"{metadata['Arn']} was created, but may have no name")
@@ -92,23 +109,22 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
     return ExitStatus.DONE
 
 
-def _is_known_alias(client: "KmsClient", alias: str) -> bool:
-    """Return whether the caller can see a key with this alias. The alias may be taken even if this returns False."""
+def find_key(client: "KmsClient", key: str) -> dict[str, Any] | None:
+    """Return the metadata of a key; None if it does not exist, or the caller cannot see it."""
     try:
-        client.request("DescribeKey", KeyId=alias)
+        return dict(client.request("DescribeKey", KeyId=key)["KeyMetadata"])
     except errors.ServiceError as error:
         if error.code not in {"NotFoundException", "AccessDeniedException"}:
             raise
-        return False
-    return True
+        return None
 
 
 def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
-    """Schedule the deletion of a new key after CreateAlias has failed for it.
+    """Schedule the deletion of a new key after the import or CreateAlias has failed for it.
 
     The key is kept if the alias may have been created despite the error.
     """
-    if cause.code not in {"AlreadyExistsException", "AccessDeniedException", "LimitExceededException"}:
+    if cause.code not in _DEFINITE_REFUSALS:
         print_message(f"{arn} was created, but may have no name")
         return
     try:
@@ -119,7 +135,13 @@ def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.Serv
         print_message(f"the unused key {arn} is scheduled for deletion")
 
 
-def _build_name_taken_error(name: str) -> errors.OperatorError:
+def build_name_taken_error(name: str, state: str = "") -> errors.OperatorError:
+    """Return the error for a name that belongs to a key in this state."""
+    if state in {"PendingDeletion", "PendingReplicaDeletion"}:
+        return errors.ForbiddenError(
+            f"a key named {name} already exists, and is pending deletion",
+            f"choose another name, or cancel the deletion: {format_command('key', 'undelete', name)}",
+        )
     return errors.ForbiddenError(
         f"a key named {name} already exists",
         f"choose another name, or see it with {format_command('key', 'show', name)}",
@@ -134,7 +156,7 @@ def run_key_operation(options: ConnectionOptions, key: str, operation: str, resu
     with connect(options) as client:
         key_id = resolve_key(client, key)
         client.request(operation, KeyId=key_id)
-    return _print_result(key_id, result, f"{key} is {result}", as_json=as_json)
+    return print_result(key_id, result, f"{key} is {result}", as_json=as_json)
 
 
 def allow_action(options: ConnectionOptions, key: str, action: str, *, as_json: bool) -> int:
@@ -149,7 +171,7 @@ def allow_action(options: ConnectionOptions, key: str, action: str, *, as_json: 
             policy["Statement"] = [*statements, statement]
             client.request("PutKeyPolicy", KeyId=key_id, Policy=json.dumps(policy, ensure_ascii=False))
     message = f"the policy of {key} allows {' and '.join(permissions)} for {caller}"
-    return _print_result(key_id, "allowed", message, as_json=as_json)
+    return print_result(key_id, "allowed", message, as_json=as_json)
 
 
 def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json: bool) -> int:
@@ -165,7 +187,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         "afterwards; see docs/how-to/shred-a-key.md"
     )
     receipt = f"it has no name any more, so keep this for the receipt: {format_command('shred', 'receipt', key_id)}"
-    return _print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
+    return print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
 
 
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
@@ -187,7 +209,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
                 raise
             raise _build_permission_error(key, "suspend", error.message) from None
     detail = f"to use it again: {format_command('key', 'reinstate', key, '--private-key', 'FILE')}"
-    return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
+    return print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 
 def suspend_key_by_exporting_it(
@@ -205,8 +227,8 @@ def suspend_key_by_exporting_it(
             output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
         client.request("Keystead.ConfirmHandover", KeyId=key_id, SealedKeyDigest=sha256(read_file(file)).hex())
-    detail = f"to use it again: {shlex.join(('keystead', 'key', 'reinstate', key, '--sealed-key', str(file)))}"
-    return _print_result(
+    detail = f"to use it again: {format_command('key', 'reinstate', key, '--sealed-key', file)}"
+    return print_result(
         key_id, "suspended", f"{key} is suspended, and {file} is its only copy", detail, as_json=as_json
     )
 
@@ -227,7 +249,7 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
             else {"SealedKey": content}
         )
         state = client.request("Keystead.ReinstateKey", KeyId=key_id, **secret)["KeyState"]
-    return _print_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", as_json=as_json)
+    return print_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", as_json=as_json)
 
 
 def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, private_key: bytes) -> bytes:
@@ -239,7 +261,7 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
             "if you suspended it with --sealed-key, use that option here too",
         )
     try:
-        return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: _ask_passphrase(file))
+        return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: ask_passphrase(file))
     except errors.Refusal as error:
         raise errors.ForbiddenError(
             f"cannot use {file}: {error}",
@@ -247,7 +269,8 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
         ) from None
 
 
-def _ask_passphrase(file: Path) -> bytes:
+def ask_passphrase(file: Path) -> bytes:
+    """Ask for the passphrase of a private key, without showing it."""
     try:
         return getpass(f"Passphrase for {str(file)!r}: ").encode()
     except EOFError:
@@ -267,7 +290,7 @@ def _require_permission(client: "KmsClient", key: str, key_id: str, action: str,
 
 def _build_permission_error(key: str, action: str, reason: str | None) -> errors.OperatorError:
     permissions = " and ".join(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
-    command = shlex.join(("keystead", "key", "allow", key, action))
+    command = format_command("key", "allow", key, action)
     return errors.ForbiddenError(
         f"nothing was changed: {reason}",
         f"kms:* does not include {permissions}; if you may change the key's policy, run: {command}",
@@ -297,7 +320,8 @@ def _infer_usage(spec: str | None) -> str | None:
     return next(iter(usages), None)
 
 
-def _print_result(key_id: str, result: str, *message: str, as_json: bool) -> int:
+def print_result(key_id: str, result: str, *message: str, as_json: bool) -> int:
+    """Report a change of a key, and return the exit status."""
     if as_json:
         print_json({"id": key_id.rpartition("/")[2], "result": result})
     print_message(*message)

@@ -7,9 +7,11 @@ import msgspec
 
 from keystead.client.connection import connect
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS
 from keystead.errors import ServiceError
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output import formatting
 
@@ -43,6 +45,13 @@ class ListedKey(KeyReport, frozen=True):
     """The client whose KMIP object the key protects; empty for other keys."""
 
 
+class UnusedKey(ListedKey, frozen=True):
+    """One entry of ``keystead key list --unused DAYS --json``."""
+
+    last_used: str
+    """Empty if no use was recorded."""
+
+
 class KeyDetails(KeyReport, frozen=True):
     """The output of ``keystead key show --json``."""
 
@@ -56,18 +65,14 @@ class KeyDetails(KeyReport, frozen=True):
 
 def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) -> int:
     """Print the keys of the caller's account, filtered by the search terms in ``words``. All terms must match."""
-    text = " ".join(word.removeprefix(ALIAS_PREFIX) for word in words)
-    with connect(options) as client:
-        found = client.list_all("Keystead.SearchKeys", "Keys", Text=text or None, Limit=_SEARCH_PAGE_SIZE)
-    reports = [_build_listed_key(key) for key in found]
+    reports = [_build_listed_key(key) for key in _search_keys(options, words)]
     reports.sort(key=lambda report: (not report.names, report.names))
     if as_json:
         print_json(reports)
     elif reports:
         table = formatting.create_table("name", "state", "spec", "created", "ID")
         for report in reports:
-            client_label = [f"(KMIP client {report.kmip_client})"] if report.kmip_client else []
-            names = formatting.format_multiline_cell([*(report.names or ()), *client_label])
+            names = formatting.format_multiline_cell(_list_names(report))
             table.add_row(names, report.state, report.spec, report.created.partition("T")[0], report.id)
         formatting.create_console().print(table)
     else:
@@ -82,6 +87,52 @@ def list_keys(options: ConnectionOptions, words: list[str], *, as_json: bool) ->
             f"next: run {format_command('status')} on the host",
         )
     return ExitStatus.DONE
+
+
+def list_unused_keys(options: ConnectionOptions, words: list[str], days: int, *, as_json: bool) -> int:
+    """Print the matching keys that have existed for ``days`` days, and were not used in that time."""
+    since = HostClock().now() - days * DAY_MS
+    reports = []
+    for key in _search_keys(options, words):
+        if is_unused(key, since):
+            last_used = format_timestamp(key["LastUsedDate"]) if key.get("LastUsedDate") else ""
+            reports.append(UnusedKey(**msgspec.structs.asdict(_build_listed_key(key)), last_used=last_used))
+    reports.sort(key=lambda report: (report.last_used, report.names))
+    if as_json:
+        print_json(reports)
+    elif reports:
+        table = formatting.create_table("name", "state", "spec", "last used", "ID")
+        for report in reports:
+            day = report.last_used.partition("T")[0] or "never"
+            names = formatting.format_multiline_cell(_list_names(report))
+            table.add_row(names, report.state, report.spec, day, report.id)
+        formatting.create_console().print(table)
+    print_message(
+        f"keys without a recorded use in {days} days, except for younger keys: {len(reports)}",
+        "stored data may still need an unused key, as may a running program that has cached its data key",
+        f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",
+    )
+    return ExitStatus.DONE
+
+
+def is_unused(found: Mapping[str, Any], since_ms: int) -> bool:
+    """Return whether a result of SearchKeys is older than ``since_ms``, and has not been used since."""
+    if found.get("IsRolledBack"):  # its last use may be among the lost changes
+        return False
+    # Uses within an hour after a recorded one are not recorded.
+    latest_use = (found.get("LastUsedDate") or 0) * 1000 + LAST_USED_RESOLUTION_MS
+    return bool(max(found["KeyMetadata"]["CreationDate"] * 1000, latest_use) <= since_ms)
+
+
+def _search_keys(options: ConnectionOptions, words: list[str]) -> list[dict[str, Any]]:
+    text = " ".join(word.removeprefix(ALIAS_PREFIX) for word in words)
+    with connect(options) as client:
+        return client.list_all("Keystead.SearchKeys", "Keys", Text=text or None, Limit=_SEARCH_PAGE_SIZE)
+
+
+def _list_names(report: ListedKey) -> list[str]:
+    client_label = [f"(KMIP client {report.kmip_client})"] if report.kmip_client else []
+    return [*(report.names or ()), *client_label]
 
 
 def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
@@ -130,7 +181,7 @@ def build_report(
         usage=metadata["KeyUsage"],
         origin=metadata["Origin"],
         description=metadata.get("Description", ""),
-        created=_format_timestamp(metadata["CreationDate"]),
+        created=format_timestamp(metadata["CreationDate"]),
         tags=None if tags is None else {tag["TagKey"]: tag["TagValue"] for tag in tags},
     )
 
@@ -162,8 +213,8 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
         suspension=suspension,
         rotations=None
         if rotations is None
-        else [_format_timestamp(entry["RotationDate"]) for entry in rotations if "RotationDate" in entry],
-        deletion=_format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else "",
+        else [format_timestamp(entry["RotationDate"]) for entry in rotations if "RotationDate" in entry],
+        deletion=format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else "",
     )
 
 
@@ -181,5 +232,6 @@ def _list_items_unless_access_denied(
         raise
 
 
-def _format_timestamp(seconds: float) -> str:
+def format_timestamp(seconds: float) -> str:
+    """Format a date of the KMS API."""
     return formatting.format_time(int(seconds * 1000))

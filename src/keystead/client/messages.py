@@ -9,12 +9,16 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import product
 from typing import Any, Final, Protocol, Self
 
+import msgspec
 from aws_encryption_sdk import CommitmentPolicy, EncryptionSDKClient, exceptions
+from aws_encryption_sdk.internal.formatting.deserialize import deserialize_header
+from aws_encryption_sdk.internal.utils.streams import InsistentReaderBytesIO
 from aws_encryption_sdk.key_providers.base import MasterKeyProvider, MasterKeyProviderConfig
 from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyInfo
 
 from keystead.client.kms_client import KmsClient
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
+from keystead.host.advice import format_command
 
 _FRAME_BYTES: Final = 256 * 1024
 """Frame size. The library's default of 4 KiB is several times slower. With 2^32 frames, a message holds 1 PiB."""
@@ -23,6 +27,17 @@ _MAX_FRAME_BYTES: Final = 64 * 1024 * 1024
 MAX_DATA_KEYS: Final = 32
 """Each encrypted data key in a header can cost one request."""
 _MISSING_KEY_REASON: Final = "the resource does not exist in this Region"
+_BAD_HEADER_REASON: Final = "it is not a message of the AWS Encryption SDK, or its header is damaged or truncated"
+_PUBLIC_KEY_CONTEXT_NAME: Final = "aws-crypto-public-key"
+
+
+class Header(msgspec.Struct, frozen=True):
+    """What a message says about itself. Only decrypting it verifies this."""
+
+    keys: list[str]
+    other_providers: list[str]
+    """The providers of the keys that are not KMS keys."""
+    context: dict[str, str]
 
 
 class ByteReader(Protocol):
@@ -75,6 +90,11 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         self.context = context
         self.key_arn = ""
         """The key that generated or decrypted the data key."""
+
+    @property
+    def key_arns(self) -> list[str]:
+        """All keys that were used."""
+        return [self.key_arn, *(key.key_arn for key in self.further_keys if key.key_arn)]
 
     def master_keys_for_encryption(self, **_: object) -> tuple[Self, list[object]]:
         """Return the master key that generates the data key, and all master keys."""
@@ -134,7 +154,8 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
             return NotFoundError(
                 f"cannot decrypt the data key, which names {arn}: that key does not exist in {self._client.region} "
                 f"at {self._client.endpoint}, its account denies you access, or the input is damaged",
-                "check --region and --profile, and that the key was not deleted or shredded",
+                f"check --region and --profile; if the key was deleted and not shredded: "
+                f"{format_command('key', 'undelete', arn)}",
             )
         return error
 
@@ -148,6 +169,24 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         The base class requires this method, but calls it only from methods that are overridden here.
         """
         raise exceptions.InvalidKeyIdError(key_id)
+
+
+def read_header(source: ByteReader) -> Header:
+    """Read the start of a message, without any request; raises FormatError, and the errors of ``source``."""
+    try:
+        # The library's public interface returns a header only after it has decrypted the data key.
+        header, _ = deserialize_header(InsistentReaderBytesIO(source), MAX_DATA_KEYS)
+    except KeysteadError:
+        raise
+    except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers
+        raise FormatError(_BAD_HEADER_REASON) from None
+    providers = [entry.key_provider for entry in header.encrypted_data_keys]
+    arns = {
+        key.key_info.decode(errors="replace") for key in providers if key.provider_id == DataKeyProvider.provider_id
+    }
+    others = {key.provider_id for key in providers} - {DataKeyProvider.provider_id}
+    context = {name: value for name, value in header.encryption_context.items() if name != _PUBLIC_KEY_CONTEXT_NAME}
+    return Header(sorted(arns), sorted(others), context)
 
 
 def encrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:
@@ -180,11 +219,7 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
     except exceptions.CustomMaximumValueExceeded:
         raise FormatError(f"the input is damaged, or has frames of more than {_MAX_FRAME_BYTES} bytes") from None
     except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers and ciphers
-        raise FormatError(
-            "it is damaged or truncated"
-            if keys.key_arn
-            else "it is not a message of the AWS Encryption SDK, or its header is damaged or truncated"
-        ) from None
+        raise FormatError("it is damaged or truncated" if keys.key_arn else _BAD_HEADER_REASON) from None
     if source.read(1):
         raise FormatError("other data follows the end of the message")
 

@@ -38,6 +38,10 @@ class CountingSource:
         self.bytes_read += len(chunk)
         return chunk
 
+    def rewind(self) -> None:
+        """Go back to the start of a regular file."""
+        self.bytes_read = os.lseek(self.descriptor, 0, os.SEEK_SET)
+
     def close(self) -> None:
         """Close the descriptor, if it is still open."""
         descriptor, self.descriptor = self.descriptor, -1

@@ -21,7 +21,9 @@ _COMMANDS_WITHOUT_INSTALLATION: Final = (
     *("identify", "join", "kmip add-to-kubernetes", "login", "operator keygen", "operator sign"),
     *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
 )
-_CLIENT_COMMANDS: Final = ("console", "decrypt", "encrypt", "key", "kmip create-key", "sign", "verify")
+_CLIENT_COMMANDS: Final = (
+    *("console", "decrypt", "encrypt", "inspect", "key", "kmip create-key", "reencrypt", "sign", "verify"),
+)
 _HOST_COMMANDS: Final = ("host", "init")
 _COMMANDS_FOR_ALL_REGIONS: Final = ("access", "env", "kmip", "objects repair", "principal", "signer", "up")
 _COMMANDS_THAT_READ_DOCUMENTS: Final = (

@@ -6,7 +6,7 @@ from keystead.admin.domain import documents, peers, requests
 from keystead.core.domain.change_request import MAX_KEYS_PER_UNDELETION, DeletedKey, UndeleteKeys
 from keystead.core.protocols.module_session import messages
 from keystead.errors import DeletionIsFinal, ForbiddenError, NeedsHigherLevel, PeerUnavailable, Refusal, UsageError
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
 from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
 from keystead.output.formatting import format_time
 
@@ -26,7 +26,7 @@ def request_undeletion(
         elif deletion.date:
             raise ForbiddenError(
                 f"{deletion.key} is pending deletion until {format_time(deletion.date)}, so it needs no quorum",
-                f"have its owner run: aws kms cancel-key-deletion --key-id {deletion.key}",
+                f"have its owner run: {format_remote_command('key', 'undelete', deletion.key)}",
             )
         else:
             print_message(f"{deletion.key} is not deleted")

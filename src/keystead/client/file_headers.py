@@ -1,0 +1,55 @@
+"""``keystead inspect``: shows the keys and the context of encrypted files, without decrypting them."""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from keystead import errors
+from keystead.client import messages, streams
+from keystead.client.connection import connect
+from keystead.client.key_names import ALIAS_PREFIX
+from keystead.host.client_options import ConnectionOptions
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.output.formatting import print_fields
+
+
+def inspect_files(connection: ConnectionOptions, files: Sequence[str], *, as_json: bool) -> int:
+    """Print the header of each file; raises OperatorError."""
+    headers = {file: _read_header(file) for file in files}
+    if as_json:
+        print_json([{"file": file, **msgspec.structs.asdict(header)} for file, header in headers.items()])
+        return ExitStatus.DONE
+    names = _fetch_names(connection, {arn for header in headers.values() for arn in header.keys})
+    for file, header in headers.items():
+        print_fields(
+            {
+                "file": [file],
+                "keys": [f"{names[arn]} ({arn})" if names.get(arn) else arn for arn in header.keys],
+                "other keys": header.other_providers,
+                "context": [f"{name}={value}" for name, value in header.context.items()],
+            }
+        )
+    print_message("only decrypting a file verifies these values")
+    return ExitStatus.DONE
+
+
+def _read_header(file: str) -> messages.Header:
+    try:
+        with streams.open_source(file) as source:
+            return messages.read_header(source)
+    except errors.FormatError as error:
+        raise errors.OperatorError(
+            f"cannot inspect {streams.describe_source(file)}: {error}", "name only encrypted files"
+        ) from None
+
+
+def _fetch_names(connection: ConnectionOptions, arns: Collection[str]) -> dict[str, str]:
+    """Return the names that the caller may read. The command also works without credentials or a service."""
+    names = {}
+    with suppress(errors.OperatorError), connect(connection) as client:
+        for arn in arns:
+            with suppress(errors.ServiceError):
+                aliases = client.list_all("ListAliases", "Aliases", KeyId=arn)
+                names[arn] = ", ".join(alias["AliasName"].removeprefix(ALIAS_PREFIX) for alias in aliases)
+    return names

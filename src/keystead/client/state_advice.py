@@ -1,0 +1,42 @@
+"""Names the way out when the service refuses a request because of a key's state.
+
+The service's own messages cannot do that, because clients such as Terraform expect the wording of AWS KMS.
+"""
+
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from keystead.errors import OperatorError, ServiceError
+from keystead.host.advice import format_command
+
+if TYPE_CHECKING:
+    from keystead.client.kms_client import KmsClient
+
+_REFUSAL_PATTERN: Final = re.compile(r"(arn:[\w:/-]+) is ([a-z ]+)\.")
+
+
+def suggest_way_out(client: "KmsClient", message: str) -> str:
+    """Return the advice for the message of a DisabledException or KMSInvalidStateException."""
+    match = _REFUSAL_PATTERN.fullmatch(message)
+    key, state = match.groups() if match else ("KEY", "")
+    enable = f"enable it: {format_command('key', 'enable', key)}"
+    reinstate_command = format_command("key", "reinstate", key, "--sealed-key", "FILE")
+    reinstate = f"reinstate it, with --private-key or the sealed key: {reinstate_command}"
+    if state == "disabled":  # which the API also says of a suspended key
+        with suppress(ServiceError, OperatorError):
+            suspension = client.request("Keystead.DescribeSuspension", KeyId=key)["SuspensionStatus"]
+            return enable if suspension == "NONE" else f"it is suspended; {reinstate}"
+    undelete = f"to keep the key, cancel its deletion: {format_command('key', 'undelete', key)}"
+    wait = "wait until the other regions of this multi-Region key have responded, and try again"
+    by_state = {
+        "disabled": f"{enable}; if it is suspended, {reinstate}",
+        "suspended": reinstate,
+        "pending deletion": undelete,
+        "pending replica deletion": undelete,
+        "pending import": f"import its key material: {format_command('key', 'import', key, 'FILE')}",
+        "unavailable": "connect its key store with ConnectCustomKeyStore; see docs/how-to/custom-key-stores.md",
+        "creating": wait,
+        "updating": wait,
+    }
+    return by_state.get(state, f"see the key's state with {format_command('key', 'show', key)}")
