@@ -221,7 +221,8 @@ def test_a_restored_host_says_that_a_new_recovery_key_replaces_the_earlier_one(l
     run(*lost.restore(data))
     with running_keystead(data):
         setup = ("backup", "setup", "--to", lost.target, "--recovery-key", tmp_path / "other.key", "--data", data)
-        messages = run_keystead_command(*map(str, setup)).stderr
+        assert "already has a recovery key" in fail(ExitStatus.REFUSED, *setup)
+        messages = run_keystead_command(*map(str, setup), "--new-recovery-key").stderr
         (adding,) = re.findall(r"to add it: \S+ (.+)", messages)
         run(*shlex.split(adding.replace("FILE", str(lost.key))))
         run(*lost.drill(), "--data", data)
@@ -527,7 +528,7 @@ def test_a_host_that_is_reverted_across_a_new_recovery_key_gives_no_stale_restor
             assert "gone back in time" in fail(ExitStatus.REFUSED, "backup", "now", "--data", data)
             run("repository", "accept-loss", "--yes", "--data", data)
             assert "was removed" in fail(ExitStatus.REFUSED, *setup, first)
-            run(*setup, third)
+            run(*setup, third, "--new-recovery-key")
             wait_until(lambda: not read_status_json(data)["problems"])
             assert len(read_report(data)["recipients"]) == 1
             run(*restore, third)

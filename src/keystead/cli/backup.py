@@ -20,6 +20,9 @@ RecoveryKeyOption = Annotated[Path, typer.Option(metavar="FILE", help="The file 
 NewRecoveryKeyOption = Annotated[
     Path, typer.Option(metavar="FILE", help="The file with the recovery key, which is created if it does not exist.")
 ]
+AnotherKeyOption = Annotated[
+    bool, typer.Option("--new-recovery-key", help="Use a new recovery key, although the domain already has one.")
+]
 FromOption = Annotated[
     str | None,
     typer.Option("--from", metavar="DIRECTORY-OR-URL", help="The target with the encrypted backups, or one such file."),
@@ -84,12 +87,20 @@ def backup(
 
 
 @app.command("setup")
-def set_up(
+def set_up(  # noqa: PLR0913 - one for each option
     *,
     to: Annotated[
         str, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
     ],
-    recovery_key: NewRecoveryKeyOption,
+    recovery_key: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="The file with the recovery key, which is created if the domain has none.",
+            show_default="this host's recovery keys",
+        ),
+    ] = None,
+    new_recovery_key: AnotherKeyOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     s3_settings: S3SettingsOption = None,
     root_slots: Annotated[
@@ -114,6 +125,7 @@ def set_up(
     options = SetupOptions(
         target=to,
         recovery_key=recovery_key,
+        is_new_key_wanted=new_recovery_key,
         s3_settings=s3_settings,
         root_secrets=root_slots,
         keep=keep,
@@ -222,12 +234,13 @@ def write_keys(
         list[Path], typer.Option(metavar="FILE", help="A recovery key, which is created if necessary. Can be repeated.")
     ],
     output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.")],
+    new_recovery_key: AnotherKeyOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """Write the file for --encrypt-with, for containers and Kubernetes, which have no automatic backups."""
     from keystead.admin.backup.single import write_keys_file
 
-    raise typer.Exit(write_keys_file(recovery_key, output, as_json=as_json))
+    raise typer.Exit(write_keys_file(recovery_key, output, is_new_key_wanted=new_recovery_key, as_json=as_json))
 
 
 @app.command("write", hidden=True)

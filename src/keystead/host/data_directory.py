@@ -128,6 +128,12 @@ def read_region_installations(data: Path) -> dict[Path, Installation]:
     return {path: found for path in directories if (found := DataDirectory(path).read_installation())}
 
 
+def find_shared_services_directory(data: Path) -> Path:
+    """Return the data directory with the services that all regions share, such as the authentication service."""
+    main = find_main_data_directory(data.resolve())
+    return main if main != data.resolve() and (main / INSTALLATION_FILE).exists() else data
+
+
 def locate_repository(data: Path) -> str:
     """Return the location of a data directory's key database: the path of a SQLite file, or a PostgreSQL URL."""
     installation = DataDirectory(data).read_installation()

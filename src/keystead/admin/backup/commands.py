@@ -39,6 +39,7 @@ from keystead.host.data_directory import (
     REGIONS_DIRECTORY,
     SQLITE_FILE,
     DataDirectory,
+    find_shared_services_directory,
 )
 from keystead.host.restore_marker import find_work_directory
 from keystead.host.safe_paths import resolve_safely
@@ -265,7 +266,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
     ]
     print_message(
         _MISSING_SERVICES_WARNING.format(roles=", ".join(missing_services))
-        if missing_services
+        if missing_services and find_shared_services_directory(data) == data
         else _CREDENTIALS_WARNING
     )
     if (data / OBJECT_STORE_DIRECTORY).is_dir():

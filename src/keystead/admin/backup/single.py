@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 
 from keystead.admin.backup import advice, commands, writer
-from keystead.admin.backup.settings import setup
+from keystead.admin.backup.settings import recovery_key_guard, setup
 from keystead.admin.backup.status import automatic_status
 from keystead.backup.full import create, recovery_keys
 from keystead.backup.full.encrypted_file import DOMAIN_PREFIX_CHARACTERS
@@ -21,10 +21,13 @@ from keystead.output.formatting import format_time
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
-def write_keys_file(recovery_files: list[Path], output: Path, *, as_json: bool) -> int:
+def write_keys_file(recovery_files: list[Path], output: Path, *, is_new_key_wanted: bool = False, as_json: bool) -> int:
     """Write the file with which a job encrypts backups for these recovery keys; raises OperatorError."""
     if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
         raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
+    if not is_new_key_wanted:
+        for file in recovery_files:
+            recovery_key_guard.refuse_missing_file_on_this_host(file)
     keys = recovery_keys.WriterKeys()
     for file in recovery_files:
         keys = recovery_keys.add_recipient(keys, recovery_keys.load_or_create_recovery_key(file))

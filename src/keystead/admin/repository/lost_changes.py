@@ -20,7 +20,12 @@ from keystead.admin.status.next_steps import Problem
 from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, NotFoundError, NotWrittenDown, OperatorError, RepositoryError
-from keystead.host.data_directory import RECOVERY_COPY_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.data_directory import (
+    RECOVERY_COPY_DIRECTORY,
+    DataDirectory,
+    find_shared_services_directory,
+    locate_repository,
+)
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
@@ -293,6 +298,7 @@ def _record_acceptance(data: Path, report: LossReport) -> None:
     """Write to the audit trail who accepts the loss, and for which keys; raises OperatorError."""
     losses = dict.fromkeys(report.keys, "changes") | dict.fromkeys(report.rolled_back_keys, "rollback")
     keys = sorted(losses)
+    data = find_shared_services_directory(data)
     try:
         with (
             act_as_owner(data / AUTHENTICATION_SERVICE),

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Mapping
+from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin.backup.advice import format_backup_command
-from keystead.admin.backup.status import automatic_status, continuous_status, full_status
+from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
@@ -125,6 +126,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """None if no change has been recorded, or if the database does not respond."""
     usable_except: list[str] = []
     """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
+    not_backed_up: list[str] = []
+    """What a restore from this host's backups would not bring back."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -149,6 +152,7 @@ def _complete_advice(report: StatusReport) -> StatusReport:
 async def _collect_status(data: Path) -> StatusReport:
     endpoint = read_endpoint_file(data)
     backup_command = format_backup_command(data)
+    recovery_key_warnings = coverage.find_recovery_key_warnings(data)
     os.chdir(data)
     url = urlsplit(endpoint.url)
     domain, hosts = await _query_domain_status(), await _query_other_hosts()
@@ -182,6 +186,7 @@ async def _collect_status(data: Path) -> StatusReport:
     automatic, automatic_problems, automatic_warnings = automatic_status.check_automatic_backups(
         Path.cwd(), continuous_backup
     )
+    regions = await _read_backups_of_further_regions()
     is_serving = bool(components) and all(works for name, works in components.items() if name != "primary")
     are_others_usable = is_serving and blocked and len(key_problems) == 1
     return StatusReport(
@@ -189,7 +194,7 @@ async def _collect_status(data: Path) -> StatusReport:
         usable_except=list(blocked) if are_others_usable else [],
         endpoint=endpoint.url,
         region=endpoint.region,
-        further_regions=list(data_directory.DataDirectory(Path()).list_additional_regions()),
+        further_regions=list(regions),
         isolation=endpoint.isolation,
         domain=None
         if domain is None
@@ -205,6 +210,7 @@ async def _collect_status(data: Path) -> StatusReport:
             *next_steps.find_rotation_problems(None if domain is None else await _query_rotation_status(), data),
             *continuous_status.find_continuous_backup_problems(continuous_backup, Path.cwd(), backup_command),
             *automatic_problems,
+            *coverage.find_region_problems(Path.cwd(), regions, has_automatic_backups=automatic is not None),
         ],
         warnings=[
             *_find_domain_warnings(),
@@ -212,6 +218,7 @@ async def _collect_status(data: Path) -> StatusReport:
             *database_servers.list_warnings(servers),
             *(backup_warnings if automatic is None else automatic_warnings),
             *continuous_status.find_continuous_backup_warnings(Path.cwd()),
+            *recovery_key_warnings,
             *_find_object_store_warnings(),
             *await _collect_service_warnings(),
             *await _find_missing_kmip_service_warnings(has_other_hosts=bool(hosts)),
@@ -232,6 +239,7 @@ async def _collect_status(data: Path) -> StatusReport:
         declared_disk_encryption=read_setup_record(Path()).disk_encryption,
         emergency_mode_until=emergency_mode_until,
         journal=journal,
+        not_backed_up=coverage.list_uncovered(Path.cwd(), endpoint, automatic, regions),
     )
 
 
@@ -338,6 +346,15 @@ async def read_continuous_backup_status() -> continuous_status.ContinuousBackupR
         UnixNetwork(), {service_names.COORDINATOR_SERVICE: _find_monitoring_address(service_names.COORDINATOR_SERVICE)}
     )
     return continuous_status.summarize_continuous_backup(reports[service_names.COORDINATOR_SERVICE])
+
+
+async def _read_backups_of_further_regions() -> dict[str, automatic_status.AutomaticBackupReport | None]:
+    reports = {}
+    for region in data_directory.DataDirectory(Path()).list_additional_regions():
+        with chdir(data_directory.REGIONS_DIRECTORY / region):  # the addresses of sockets are relative
+            continuous = await read_continuous_backup_status()
+            reports[region], _, _ = automatic_status.check_automatic_backups(Path.cwd(), continuous)
+    return reports
 
 
 def _find_object_store_warnings() -> list[str]:
@@ -647,6 +664,8 @@ def _print_keys_and_backups(report: StatusReport) -> None:
     console.print(f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else backup}{continuous}")
     if report.automatic_backup is not None:
         console.print(f"           {automatic_status.describe_recipients(report.automatic_backup)}")
+    if report.backup is not None or report.automatic_backup is not None:
+        console.print(f"           not in these backups: {', '.join(report.not_backed_up)}")
 
 
 def _print_advice(report: StatusReport) -> None:

@@ -50,6 +50,8 @@ class WriterKeys(msgspec.Struct, frozen=True):
     recipients: tuple[Recipient, ...] = ()
     root_secrets: bool | None = None
     """Whether backups have root secrets; None to include them unless the domain has a recovery member."""
+    key_files: tuple[str, ...] = ()
+    """The files from which the recipients were read, so that status can say if one is still there."""
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
@@ -58,8 +60,8 @@ class WriterKeys(msgspec.Struct, frozen=True):
 
     @property
     def digest(self) -> str:
-        """A value that changes with these settings."""
-        return sha256(msgspec.json.encode(self)).hex()
+        """A value that changes with the settings that affect a backup."""
+        return sha256(msgspec.json.encode({"recipients": self.recipients, "root_secrets": self.root_secrets})).hex()
 
 
 def compute_fingerprint(public_key: str) -> str:

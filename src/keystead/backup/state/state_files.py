@@ -13,6 +13,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
 from keystead.persistence.sealed_file import parse_header
+from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")
 StreamKey: TypeAlias = Annotated[
@@ -132,6 +133,13 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
         """
         has_register_keys = get_key_ids_of_encrypted_files(registers).items() <= self.register_keys.items()
         return has_register_keys and self.domain_parts <= list_ids_in_domain_state(state)
+
+
+def generate_stream_key() -> bytes:
+    """Return the key of a new stream."""
+    key = bytearray(BACKUP_ENCRYPTION_KEY_BYTES)
+    SystemRandomness().fill(key)
+    return bytes(key)
 
 
 def find_foreign_origin(settings: BackupSettings, progress: BackupProgress | None, here: Origin) -> Origin | None:

@@ -5,6 +5,7 @@ An interrupted first start is deleted and repeated. No data is lost, because nob
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -19,7 +20,15 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session import messages
-from keystead.errors import ForbiddenError, FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryUnavailable
+from keystead.errors import (
+    ForbiddenError,
+    FormatError,
+    KeysteadError,
+    OperatorError,
+    PeerUnavailable,
+    Refusal,
+    RepositoryUnavailable,
+)
 from keystead.host import endpoint, service_names, system
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES
@@ -37,6 +46,7 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
+_BACKUP_TARGET_TIMEOUT_SECONDS: Final = 5.0
 CHANGE_REQUEST_LIFETIME_MS: Final = 3_600_000
 _INSTALL_RETRY_INTERVAL_SECONDS: Final = 0.05
 _HUMAN_OPERATOR_PERMISSIONS: Final = frozenset({Permission.GOVERN})
@@ -306,7 +316,18 @@ async def run_first_start(
         format_level=MAX_SUPPORTED_FORMAT_LEVEL,
     )
     directory.complete_initialization(installation)
+    if not location.is_initial_region:
+        await _start_backups_of_region(Path(plan.data), directory.path)
     return installation
+
+
+async def _start_backups_of_region(first: Path, region: Path) -> None:
+    from keystead.backup.shipping.shipper import run_in_thread  # noqa: PLC0415 - few starts need these
+    from keystead.backup.state.new_region import inherit_backups  # noqa: PLC0415
+
+    # A target that fails or hangs must not keep keys from being used. The status then names the region.
+    with suppress(KeysteadError, OSError):
+        await asyncio.wait_for(run_in_thread(inherit_backups, first, region), _BACKUP_TARGET_TIMEOUT_SECONDS)
 
 
 async def start_modules_of_joining_host(

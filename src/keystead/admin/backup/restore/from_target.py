@@ -13,6 +13,7 @@ from keystead.admin.backup.restore.report import RestoreReport, print_report
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.scratch import Scratch, create_scratch
+from keystead.backup.state.known_keys import record_restoring_key
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.config import production
 from keystead.host.data_directory import REGIONS_DIRECTORY, find_main_data_directory, read_region_installations
@@ -47,6 +48,7 @@ def restore_from_target(
             return ExitStatus.DONE
         for directory, result in results.items():
             destination.move_scratch(result.scratch, restored / directory)
+            record_restoring_key(restored / directory, identity)
     print_message("stored objects are not in a backup; see docs/how-to/store-objects.md")
     _suggest_new_backups(options, report, data)
     _suggest_start(dict(zip(results, [report, *report.regions], strict=True)), data)

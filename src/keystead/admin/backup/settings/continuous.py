@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.backup.bucket_advice import probe_bucket
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.settings import continuous_units, notices, predecessors
+from keystead.admin.backup.settings import continuous_units, notices, predecessors, regions
 from keystead.admin.backup.settings.stream_directory import create_stream_directory
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import state_files
@@ -29,19 +29,25 @@ from keystead.backup.state.continuous_files import (
 from keystead.backup.state.origin import identify_origin
 from keystead.backup.state.state_files import BackupProgress, BackupSettings, S3Settings
 from keystead.backup.target.locations import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store, open_target
+from keystead.backup.target.targets import SegmentStore
 from keystead.core import journal
 from keystead.core.backup.notices import BackupChoices
-from keystead.core.backup.segments import BACKUP_ENCRYPTION_KEY_BYTES, derive_stream_id
+from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
 from keystead.host import open_directories, service_names
 from keystead.host.config.toml_io import load
-from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    REGIONS_DIRECTORY,
+    DataDirectory,
+    find_shared_services_directory,
+    locate_repository,
+)
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.domain_directory import read_data_format_level
 from keystead.persistence.engine import is_postgresql_url
-from keystead.primitives.randomness import SystemRandomness
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -125,12 +131,20 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     """Make the coordinator upload every change to ``target``, and wait for the first upload; raises OperatorError."""
     s3 = read_s3_settings(s3_settings)
     _require_installation(data)
-    notices.require_current_settings(data)
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
-    switch = start_shipping(data, notices.build_choices(target, keys, read_policy(data)), s3)
+
+    def switch_region(region: Path) -> TargetSwitch:
+        notices.require_current_settings(region)
+        keys = recovery_keys.read_writer_keys(region / recovery_keys.KEYS_FILE)
+        return start_shipping(region, notices.build_choices(target, keys, read_policy(region)), s3)
+
+    switch = switch_region(data)
     _print_backup_destination(switch.setup, as_json=as_json)
+    further = regions.apply_to_regions(regions.list_regions_with_backups(data), switch_region)
     if not switch.is_shipping:
         return report_idle_coordinator(data)
+    for name, other in further.items():
+        if not other.is_shipping:
+            return report_idle_coordinator(data / REGIONS_DIRECTORY / name)
     if switch.is_new_stream:
         print_message(f"changes can only be restored onto a new full backup; next: {format_backup_command(data)}")
     return ExitStatus.DONE
@@ -170,7 +184,7 @@ def start_shipping(
     is_copy = read_foreign_origin(data) is not None
     continued = None if is_copy or replaces_key else former
     settings = BackupSettings(
-        stream_key=_generate_backup_encryption_key() if continued is None else continued.stream_key,
+        stream_key=state_files.generate_stream_key() if continued is None else continued.stream_key,
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
         s3=s3,
         written=HostClock().now(),
@@ -178,11 +192,11 @@ def start_shipping(
         origin=identify_origin(data),
     )
     stream_id = derive_stream_id(settings.stream_key)
-    open_target(settings.target, settings.s3, stream_id)  # rejects an invalid target before anything changes
+    store = open_segment_store(settings.target, settings.s3, settings.stream_key)
     predecessors.record_original(data)
     if is_copy:
         _remove_state_files(data, state_files.NOTICE_FILES)
-    _prepare_target(data, settings, is_new=former is None or former.target != settings.target or is_copy)
+    _prepare_target(data, settings, store, is_new=former is None or former.target != settings.target or is_copy)
     is_shipping = _switch_target(data, settings, former, has_units=has_units)
     notices.record_choices(data, None if is_copy else former, settings, replace(choices, target=settings.target))
     predecessors.record_own_streams(data, settings)
@@ -194,7 +208,7 @@ def start_shipping(
     return TargetSwitch(ContinuousBackupSetup(settings.target, stream_id), continued is None, is_shipping)
 
 
-def _prepare_target(data: Path, settings: BackupSettings, *, is_new: bool) -> None:
+def _prepare_target(data: Path, settings: BackupSettings, store: SegmentStore, *, is_new: bool) -> None:
     """Create this host's directories in the target, and check that it can be read; raises OperatorError."""
     try:
         if is_new:
@@ -203,7 +217,7 @@ def _prepare_target(data: Path, settings: BackupSettings, *, is_new: bool) -> No
             earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target}
             for name in {settings.place.stream_id, *earlier}:
                 create_stream_directory(Path(settings.target), name, data / service_names.COORDINATOR_SERVICE)
-        open_segment_store(settings.target, settings.s3, settings.stream_key).list_numbers(0)
+        store.list_numbers(0)
     except (OSError, PeerUnavailable) as error:
         step = "check the target and its permissions"
         if isinstance(error, PermissionError):
@@ -250,6 +264,15 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
+    _stop_backups(data)
+    regions.apply_to_regions(regions.list_further_regions(data), _stop_backups)
+    if has_units:
+        continuous_units.uninstall_units()
+    _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
+    return ExitStatus.DONE
+
+
+def _stop_backups(data: Path) -> None:
     if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
         print_message("continuous backup was already off")
     predecessors.record_original(data)
@@ -259,10 +282,6 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     if read_policy(data) is not None:
         write_policy(data, None)
         print_message("automatic full backups are off too")
-    if has_units:
-        continuous_units.uninstall_units()
-    _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
-    return ExitStatus.DONE
 
 
 def _remove_state_files(data: Path, names: Collection[str]) -> None:
@@ -275,17 +294,11 @@ def _require_installation(data: Path) -> None:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
 
 
-def _generate_backup_encryption_key() -> bytes:
-    key = bytearray(BACKUP_ENCRYPTION_KEY_BYTES)
-    SystemRandomness().fill(key)
-    return bytes(key)
-
-
 def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
     if not target.is_dir():
         raise NotFoundError(f"there is no directory {target}", "create or mount it first")
     resolved = target.resolve()
-    if resolved.is_relative_to(data.resolve()):
+    if resolved.is_relative_to(find_shared_services_directory(data).resolve()):
         raise UsageError(f"{target} is inside the data directory", "choose a directory on another disk or host")
     if has_units:
         continuous_units.require_directory_inside_sandbox(resolved)

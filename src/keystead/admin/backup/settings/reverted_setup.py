@@ -45,7 +45,7 @@ def drop_outdated_choices(
     if later.recipients and fingerprint in set(keys.fingerprints) - set(later.recipients):
         raise ForbiddenError(
             f"the recovery key {fingerprint} was removed before this host went back in time",
-            f"give --recovery-key the file of {' or '.join(later.recipients)}, or a new file",
+            f"give --recovery-key the file of {' or '.join(later.recipients)}, or a new file with --new-recovery-key",
         )
     if newer.end is not None:  # further removals are recorded in a stream that this host cannot read
         keys = replace(keys, recipients=())

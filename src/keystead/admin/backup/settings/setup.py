@@ -3,9 +3,11 @@
 import asyncio
 import socket
 import time
+from collections.abc import Callable
 from contextlib import chdir
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -13,22 +15,29 @@ from msgspec.structs import replace
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup import advice
 from keystead.admin.backup.restore.replay import ReplayOptions
-from keystead.admin.backup.settings import continuous, continuous_units, notices, reverted_setup
-from keystead.admin.backup.settings.predecessors import read_predecessors
+from keystead.admin.backup.settings import (
+    continuous,
+    continuous_units,
+    notices,
+    recovery_key_guard,
+    regions,
+    reverted_setup,
+)
 from keystead.admin.backup.status import automatic_status
+from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state import continuous_files, state_files
+from keystead.backup.state.known_keys import add_key_file
 from keystead.backup.state.state_files import BackupSettings
 from keystead.core.backup.catalog import MIN_FORMAT_LEVEL_FOR_ENCRYPTED_BACKUPS, BackupEntry, BackupPolicy, Proof
 from keystead.core.domain.backup_secrets import list_recovery_members
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError, UnreachableError, UsageError
 from keystead.host import service_names
 from keystead.host.data_directory import (
     OBJECT_STORE_DIRECTORY,
-    REGIONS_DIRECTORY,
-    DataDirectory,
+    find_shared_services_directory,
     locate_repository,
 )
 from keystead.host.service_user import act_as_owner
@@ -36,6 +45,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.schema import SqlDataFormatLevelRepository
+from keystead.primitives import age
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import parse_socket_path
 
@@ -48,50 +58,149 @@ class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of ``keystead backup setup``. None keeps the earlier value, or else the default."""
 
     target: str
-    recovery_key: Path
+    recovery_key: Path | None
+    is_new_key_wanted: bool = False
     s3_settings: Path | None = None
     root_secrets: bool | None = None
     keep: int | None = None
     keep_days: int | None = None
 
 
+class _GivenKey(NamedTuple):
+    """A recovery key, which is read only once because its file may be a pipe."""
+
+    file: Path
+    identity: age.Identity
+
+    def add_to(self, keys: WriterKeys) -> WriterKeys:
+        """Return the settings with this key among the recipients."""
+        return add_key_file(keys_file.add_recipient(keys, self.identity), self.file)
+
+
 def set_up_backups(data: Path, options: SetupOptions, *, as_json: bool) -> int:
-    """Start the continuous and the automatic full backups, and wait for the first one; raises OperatorError."""
+    """Start the continuous and the full backups of each region, and wait for the first ones; raises OperatorError."""
     require_encrypted_backups(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
     continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
     _require_running_coordinator(data)
     target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
+    key = _load_setup_key(data, options, target)
+    action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
+    status = _back_up_regions(data, regions.list_further_regions(data), action, key, as_json=as_json)
+    if status == ExitStatus.DONE:
+        if (data / OBJECT_STORE_DIRECTORY).is_dir():
+            print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
+        print_message("changes now reach the target within seconds, and a full backup is taken and tested every day")
+    return status
+
+
+def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions) -> _GivenKey | None:
+    file = options.recovery_key
+    if file is None:
+        if options.is_new_key_wanted:
+            raise UsageError("--new-recovery-key needs a file", "name it with --recovery-key")
+        return None
+    if not options.is_new_key_wanted:
+        for directory in dict.fromkeys(
+            [data, find_shared_services_directory(data), *regions.list_further_regions(data)]
+        ):
+            recovery_key_guard.refuse_missing_file(directory, file)
+    key = _load_key(data, file, options.target)
+    if _read_choices(data)[0].recipients:  # they stay, so a further key locks nobody out
+        return key
+    if options.is_new_key_wanted:
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        print_message("warning: an earlier recovery key does not open this host's backups", f"to add it: {adding}")
+    else:
+        recovery_key_guard.refuse_unrelated_key(data, key.identity, target)
+    return key
+
+
+def _load_key(data: Path, file: Path, target: str) -> _GivenKey:
+    host = find_shared_services_directory(data)
+    return _GivenKey(file, keys_file.load_or_create_recovery_key(file, host, Path(target)))
+
+
+def _read_choices(data: Path) -> tuple[WriterKeys, BackupPolicy]:
+    """Return a region's settings. An additional region without backups starts with those of the first."""
+    policy = continuous_files.read_policy(data)
+    first = find_shared_services_directory(data)
+    if policy is None and first != data:
+        notices.require_current_settings(first)
+        keys, policy = _read_choices(first)
+        return keys, replace(policy, drilled=())
+    return keys_file.read_writer_keys(data / keys_file.KEYS_FILE), policy or BackupPolicy("", ())
+
+
+def _set_up_region(
+    data: Path, options: SetupOptions, target: ReplayOptions, key: _GivenKey | None, *, has_units: bool
+) -> BackupEntry | None:
+    require_encrypted_backups(data)
+    _require_running_coordinator(data)
     newer = reverted_setup.check_for_revert(data, target)
-    keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
-    policy = continuous_files.read_policy(data) or BackupPolicy("", ())
-    is_new_key = not options.recovery_key.exists()
-    identity = keys_file.load_or_create_recovery_key(options.recovery_key, data, Path(options.target))
-    if newer is not None:
-        keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, identity)
-    keys, policy = _apply_options(options, keys_file.add_recipient(keys, identity), policy)
     has_ended = newer is not None and newer.end is not None
-    if has_ended:
-        reverted_setup.record_abandoned_streams(data, target, identity)
+    keys, policy = _read_choices(data)
+    if key is None and (newer is not None or not keys.recipients):
+        raise UsageError("this host has no current recovery key", "name its file with --recovery-key")
+    if key is not None and newer is not None:
+        keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, key.identity)
+        if has_ended:
+            reverted_setup.record_abandoned_streams(data, target, key.identity)
+    keys, policy = _apply_options(options, keys if key is None else key.add_to(keys), policy)
     if newer is not None:  # the coordinator may take a backup as soon as the host is no longer behind
         _store_keys(data, keys)
         continuous_files.write_policy(data, _update_policy(policy, keys))
     choices = notices.build_choices(options.target, keys, policy)
     if not continuous.start_shipping(data, choices, target.s3, replaces_key=has_ended).is_shipping:
-        return continuous.report_idle_coordinator(data)
+        return None
     if has_units:
         continuous_units.enable_backup_writer()
     _store_keys(data, keys)
     if newer is not None:
         reverted_setup.describe_differences(data, newer.choices, choices)
-    warn_about_recovery_key(data, options.recovery_key, keys)
-    if is_new_key and len(keys.recipients) == 1 and read_predecessors(data):
-        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
-        print_message("warning: your earlier recovery key does not open this host's backups", f"to add it: {adding}")
-    entry = _order_backup(data, _update_policy(policy, keys))
-    _print_result(data, entry, as_json=as_json)
-    _describe_what_is_left_out(data, options)
-    return ExitStatus.DONE
+    return _order_backup(data, _update_policy(policy, keys))
+
+
+def _back_up_regions(
+    data: Path,
+    further: list[Path],
+    action: Callable[[Path], BackupEntry | None],
+    key: _GivenKey | None,
+    *,
+    as_json: bool,
+) -> int:
+    """Run an action in each region, and print its backup. The action returns None if the target got no segment."""
+
+    def back_up(region: Path) -> StoredBackupReport | None:
+        entry = action(region)
+        if entry is None:
+            continuous.report_idle_coordinator(region)
+            return None
+        return _print_result(region, entry, as_json=as_json)
+
+    first = None
+    try:
+        first = back_up(data)
+    finally:
+        if first is None and further:
+            print_message(f"nothing was done in {', '.join(region.name for region in further)}")
+    if first is None:
+        return ExitStatus.WAITING
+    if key is not None:
+        warn_about_recovery_key(data, key.file, keys_file.read_writer_keys(data / keys_file.KEYS_FILE))
+    others = regions.apply_to_regions(further, back_up)
+    warn_about_regions_without_backups(data)
+    if as_json:
+        reports = [replace(report, further_region=name) for name, report in others.items() if report is not None]
+        print_json(msgspec.structs.asdict(first) | {"further_regions": reports})
+    return ExitStatus.WAITING if None in others.values() else ExitStatus.DONE
+
+
+def warn_about_regions_without_backups(data: Path) -> None:
+    """Name the additional regions that a command has left out."""
+    for region in regions.list_further_regions(data):
+        if continuous_files.read_policy(region) is None:
+            print_message(f"the region {region.name} has no automatic backups", advice.format_setup_command(data))
 
 
 def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
@@ -103,57 +212,77 @@ def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy
 
 
 def take_backup_now(data: Path, *, as_json: bool) -> int:
-    """Have the coordinator take a full backup, and wait for it; raises OperatorError."""
+    """Have the coordinator of each region take a full backup, and wait for it; raises OperatorError."""
+
+    def order(region: Path) -> BackupEntry:
+        return _order_backup(region, _require_working_backups(region))
+
+    return _back_up_regions(data, regions.list_regions_with_backups(data), order, None, as_json=as_json)
+
+
+def _require_working_backups(data: Path) -> BackupPolicy:
     policy = require_policy(data)
     _require_running_coordinator(data)
     notices.require_current_settings(data)
-    _print_result(data, _order_backup(data, policy), as_json=as_json)
-    return ExitStatus.DONE
+    return policy
 
 
 def change_recipients(data: Path, new_key: Path | None, removed: list[str] | None, *, as_json: bool) -> int:
-    """Add a recovery key, remove recipients, or both, and take a backup; raises OperatorError.
+    """Add a recovery key, remove recipients, or both, and take a backup, in each region; raises OperatorError.
 
     ``removed`` lists fingerprints, and is None to remove all others.
     """
-    policy = require_policy(data)
-    settings = _require_settings(data)
-    _require_running_coordinator(data)
-    notices.require_current_settings(data)
-    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
-    # The policy is written last, so it still lists a recipient whose removal was interrupted.
-    known = {*former.fingerprints, *policy.recipients}
+    _require_working_backups(data)
+    further = regions.list_regions_with_backups(data)
+    known = set().union(*map(_list_recipients, [data, *further]))
     for fingerprint in set(removed or ()) - known:
         raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
-    leaving = former.fingerprints if removed is None else removed
-    staying = [recipient for recipient in former.recipients if recipient.fingerprint not in leaving]
-    keys = replace(former, recipients=tuple(staying))
-    if new_key is not None:
-        identity = keys_file.load_or_create_recovery_key(new_key, data, Path(settings.target))
-        keys = keys_file.add_recipient(keys, identity)
-    if not keys.recipients:
-        replacement = format_command("backup", "recipient", "replace", "--recovery-key", "new.key", data=data)
-        raise ForbiddenError("backups need at least one recipient", f"replace it instead: {replacement}")
-    _store_keys(data, keys)
-    if new_key is not None:
-        warn_about_recovery_key(data, new_key, keys)
-    is_removing = bool(known - set(keys.fingerprints))
-    choices = notices.build_choices(settings.target, keys, policy)
-    if is_removing:
-        # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
-        if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
-            return continuous.report_idle_coordinator(data)
-        policy = replace(policy, drilled=())
-    else:
-        notices.record_choices(data, settings, settings, choices)
-    _print_result(data, _order_backup(data, _update_policy(policy, keys)), as_json=as_json)
-    if is_removing:
+    key = None if new_key is None else _load_key(data, new_key, _require_settings(data).target)
+    chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
+    is_removing = any(_list_recipients(region) - set(keys.fingerprints) for region, keys in chosen.items())
+    status = _back_up_regions(data, further, lambda region: _use_keys(region, chosen[region]), key, as_json=as_json)
+    if is_removing and status == ExitStatus.DONE:
         drill = format_command("backup", "drill", "--recovery-key", new_key or "FILE", data=data)
         print_message(
             "a removed key still opens the earlier backups; if it was stolen, see docs/how-to/back-up-and-restore.md",
             f"its last backup is kept until a drill succeeds; next: {drill}",
         )
-    return ExitStatus.DONE
+    return status
+
+
+def _list_recipients(data: Path) -> set[str]:
+    keys, policy = _read_choices(data)
+    # The policy is written last, so it still lists a recipient whose removal was interrupted.
+    return {*keys.fingerprints, *policy.recipients}
+
+
+def _choose_recipients(data: Path, key: _GivenKey | None, removed: list[str] | None) -> WriterKeys:
+    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    leaving = former.fingerprints if removed is None else removed
+    staying = [recipient for recipient in former.recipients if recipient.fingerprint not in leaving]
+    keys = replace(former, recipients=tuple(staying))
+    if key is not None:
+        keys = key.add_to(keys)
+    if not keys.recipients:
+        replacement = format_command("backup", "recipient", "replace", "--recovery-key", "new.key", data=data)
+        raise ForbiddenError("backups need at least one recipient", f"replace it instead: {replacement}")
+    return keys
+
+
+def _use_keys(data: Path, keys: WriterKeys) -> BackupEntry | None:
+    policy = _require_working_backups(data)
+    settings = _require_settings(data)
+    is_removing = bool(_list_recipients(data) - set(keys.fingerprints))
+    _store_keys(data, keys)
+    choices = notices.build_choices(settings.target, keys, policy)
+    if is_removing:
+        # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
+        if not continuous.start_shipping(data, choices, settings.s3, replaces_key=True).is_shipping:
+            return None
+        policy = replace(policy, drilled=())
+    else:
+        notices.record_choices(data, settings, settings, choices)
+    return _order_backup(data, _update_policy(policy, keys))
 
 
 def require_encrypted_backups(data: Path) -> None:
@@ -229,12 +358,14 @@ def _store_keys(data: Path, keys: WriterKeys) -> None:
     }
     if keys.root_secrets != former.root_secrets:
         changes["all"] = "include-root-secrets" if keys.root_secrets else "exclude-root-secrets"
+    host = find_shared_services_directory(data)
+    details = {} if host == data else {"region": data.resolve().name}
     for name, action in changes.items():
         with (
-            act_as_owner(data / service_names.AUTHENTICATION_SERVICE),
-            open_audit_trail_for_command(data, action, group="backup") as (trail, event),
+            act_as_owner(host / service_names.AUTHENTICATION_SERVICE),
+            open_audit_trail_for_command(host, action, group="backup") as (trail, event),
         ):
-            trail.record(replace(event, concerned={f"backup-recipient/{name}": {}}))
+            trail.record(replace(event, concerned={f"backup-recipient/{name}": details}))
     keys_file.write_writer_keys(data, keys)
 
 
@@ -272,31 +403,17 @@ def _build_backup_error(data: Path, reason: str) -> OperatorError:
     )
 
 
-def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> None:
+def _print_result(data: Path, entry: BackupEntry, *, as_json: bool) -> StoredBackupReport:
     if entry.proof is Proof.FAILED:
         raise OperatorError(
             f"the backup is stored, but failed its test: {entry.problem}", automatic_status.FAILED_TEST_ADVICE
         )
     state = create.verify_domain(data, create.require_installation(data).domain)
     location = f"{_require_settings(data).target.rstrip('/')}/{entry.stream_id}/{entry.name}"
-    if as_json:
-        print_json(automatic_status.summarize_entry(entry, location))
-    else:
+    if not as_json:
         print_lines(f"backup of {format_time(entry.taken)}: encrypted, {entry.proof} and stored as {location}")
     if not entry.has_root_secrets:
         print_message(advice.describe_missing_root_secrets(state, entry.domain_version))
     if entry.is_on_host:
         print_message(automatic_status.ON_HOST_WARNING)
-
-
-def _describe_what_is_left_out(data: Path, options: SetupOptions) -> None:
-    if (data / OBJECT_STORE_DIRECTORY).is_dir():
-        print_message("backups do not contain stored objects; see docs/how-to/store-objects.md")
-    for region in DataDirectory(data).list_additional_regions():
-        words = ["backup", "setup", "--to", options.target, "--recovery-key", str(options.recovery_key)]
-        if options.s3_settings is not None:
-            words += ["--s3-settings", str(options.s3_settings)]
-        if continuous_files.read_policy(data / REGIONS_DIRECTORY / region) is None:
-            command = format_command(*words, data=data / REGIONS_DIRECTORY / region)
-            print_message(f"the region {region} needs backups of its own; next: {command}")
-    print_message("changes now reach the target within seconds, and a full backup is taken and tested every day")
+    return automatic_status.summarize_entry(entry, location)

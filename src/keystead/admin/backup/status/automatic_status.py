@@ -65,6 +65,8 @@ class StoredBackupReport(msgspec.Struct, frozen=True):
     recipients: Sequence[str]
     recoverable_keys: Sequence[str] | None = None
     """In a list: the shredded and suspended keys that it brings back; None if that is not known."""
+    further_region: str | None = None
+    """The additional region that the backup is of; None for the region of the data directory."""
 
 
 def summarize_entry(entry: BackupEntry, file: str) -> StoredBackupReport:

@@ -6,7 +6,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.backup.bucket_advice import describe_retention_failure
-from keystead.admin.backup.settings.setup import require_policy
+from keystead.admin.backup.settings.regions import list_regions_with_backups
+from keystead.admin.backup.settings.setup import require_policy, warn_about_regions_without_backups
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.state import continuous_files, full_files
@@ -16,18 +17,12 @@ from keystead.services.security_module.backup_proof import ClosedKeys
 
 
 def list_backups(data: Path, *, as_json: bool) -> int:
-    """Print the backups in the coordinator's catalog, oldest first; raises OperatorError."""
+    """Print the backups in each region's catalog, oldest first; raises OperatorError."""
     require_policy(data)
-    catalog = continuous_files.read_catalog(data)
-    entries = () if catalog is None else catalog.entries
-    names = [f"{full_files.DIRECTORY}/{entry.id}{full_files.CLOSED_KEYS_SUFFIX}" for entry in entries]
-    closed = [continuous_files.read_state_file(data, name, ClosedKeys) for name in names]
-    reports = [
-        replace(automatic_status.summarize_entry(entry, f"{entry.stream_id}/{entry.name}"), recoverable_keys=keys)
-        for entry, keys in zip(entries, find_recoverable_keys(closed), strict=True)
-    ]
-    if catalog is not None and catalog.retention_failure:
-        print_message(describe_retention_failure(catalog.retention_failure))
+    reports = _read_reports(data)
+    for region in list_regions_with_backups(data):
+        reports += [replace(report, further_region=region.name) for report in _read_reports(region)]
+    warn_about_regions_without_backups(data)
     if as_json:
         print_json(reports)
         return ExitStatus.DONE
@@ -41,6 +36,20 @@ def list_backups(data: Path, *, as_json: bool) -> int:
         f"to list those too, first run {format_command('backup', 'now', data=data)}",
     )
     return ExitStatus.DONE
+
+
+def _read_reports(data: Path) -> list[StoredBackupReport]:
+    catalog = continuous_files.read_catalog(data)
+    entries = () if catalog is None else catalog.entries
+    names = [f"{full_files.DIRECTORY}/{entry.id}{full_files.CLOSED_KEYS_SUFFIX}" for entry in entries]
+    closed = [continuous_files.read_state_file(data, name, ClosedKeys) for name in names]
+    reports = [
+        replace(automatic_status.summarize_entry(entry, f"{entry.stream_id}/{entry.name}"), recoverable_keys=keys)
+        for entry, keys in zip(entries, find_recoverable_keys(closed), strict=True)
+    ]
+    if catalog is not None and catalog.retention_failure:
+        print_message(describe_retention_failure(catalog.retention_failure))
+    return reports
 
 
 def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str] | None]:
@@ -64,7 +73,8 @@ def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str
 
 def _print_backup(report: StoredBackupReport) -> None:
     state = "missing or damaged" if report.is_damaged else report.proof
-    print_lines(f"{format_time(report.taken)}  {state}  for {', '.join(report.recipients)}  {report.file}")
+    region = "" if report.further_region is None else f"  in {report.further_region}"
+    print_lines(f"{format_time(report.taken)}  {state}  for {', '.join(report.recipients)}  {report.file}{region}")
     if report.recoverable_keys is None:
         print_lines(
             "  with the root secrets or recovery member of its time, brings back every key shredded or suspended later"

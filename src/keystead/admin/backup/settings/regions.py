@@ -1,0 +1,41 @@
+"""Applies a backup command to every region of a host. In an additional region's directory, it applies only there."""
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import TypeVar
+
+from keystead.backup.state.continuous_files import read_policy
+from keystead.errors import OperatorError
+from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory
+from keystead.host.terminal import print_message
+
+T = TypeVar("T")
+
+
+def list_further_regions(data: Path) -> list[Path]:
+    """Return the directories of the additional regions, each of which is named after its region."""
+    return [data / REGIONS_DIRECTORY / region for region in DataDirectory(data).list_additional_regions()]
+
+
+def list_regions_with_backups(data: Path) -> list[Path]:
+    """Return the directories of the additional regions that have automatic backups."""
+    return [region for region in list_further_regions(data) if read_policy(region) is not None]
+
+
+def apply_to_regions(regions: Iterable[Path], action: Callable[[Path], T]) -> dict[str, T]:
+    """Return the action's result for each additional region. Raises OperatorError only after trying all of them."""
+    results = {}
+    failed = []
+    for region in regions:
+        print_message(f"region {region.name}:")
+        try:
+            results[region.name] = action(region)
+        except OperatorError as error:
+            print_message(error.problem, error.next_step)
+            failed.append(region.name)
+    if failed:
+        raise OperatorError(
+            f"the command failed in {', '.join(failed)}, and took effect in the other regions",
+            "correct that, and run it again",
+        )
+    return results

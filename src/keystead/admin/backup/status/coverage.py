@@ -1,0 +1,62 @@
+"""What ``keystead status`` says about data that the backups do not cover, and about recovery keys on the host."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from keystead.admin.backup.advice import format_setup_command
+from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
+from keystead.admin.status.next_steps import Problem
+from keystead.backup.state.known_keys import find_keys_on_host
+from keystead.host import service_names
+from keystead.host.config import production
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
+from keystead.host.endpoint import Endpoint
+from keystead.output.formatting import format_command
+
+
+def list_uncovered(
+    data: Path,
+    endpoint: Endpoint,
+    first: AutomaticBackupReport | None,
+    regions: Mapping[str, AutomaticBackupReport | None],
+) -> list[str]:
+    """Return what a restore would not bring back. ``regions`` has the backups of each additional region."""
+    uncovered = [f"the region {name}" for name, report in regions.items() if not _is_restored_with(report, first)]
+    if endpoint.storage or (data / OBJECT_STORE_DIRECTORY).is_dir():
+        uncovered.append("stored objects")
+    if (data / service_names.KEY_STORE_SERVICE).is_dir():
+        uncovered.append("key material in custom key stores")
+    uncovered.append("audit trails")
+    if configuration := production.find_configuration_directory(data):
+        uncovered.append(str(configuration))
+    return uncovered
+
+
+def _is_restored_with(region: AutomaticBackupReport | None, first: AutomaticBackupReport | None) -> bool:
+    """Whether the first region's target and each of its recovery keys restore this region too."""
+    if region is None or first is None:
+        return False
+    lacking = {key.fingerprint for key in first.recipients} - {key.fingerprint for key in region.recipients}
+    return region.restorable and region.target == first.target and not lacking
+
+
+def find_region_problems(
+    data: Path, regions: Mapping[str, AutomaticBackupReport | None], *, has_automatic_backups: bool
+) -> Iterator[Problem]:
+    """Yield a problem for each additional region whose backups do not work, or that is left out of the host's."""
+    for name, report in regions.items():
+        if report is None:
+            if has_automatic_backups:
+                yield Problem(f"the region {name} has no automatic backups", format_setup_command(data))
+        elif report.failure or not report.restorable:
+            status = format_command("status", data=data / REGIONS_DIRECTORY / name)
+            yield Problem(f"the backups of the region {name} are failing or incomplete", status)
+
+
+def find_recovery_key_warnings(data: Path) -> list[str]:
+    """Return a warning for each recovery key on this host. Call this in the operator's working directory."""
+    return [
+        f"the recovery key {file} is still on this host, where it can be stolen or lost with the host: "
+        "keep two copies elsewhere, test one in a drill, and delete this file"
+        for file in find_keys_on_host(data)
+    ]
