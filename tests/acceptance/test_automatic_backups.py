@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 import pytest
 
 from keystead.admin.backup import progress
-from keystead.admin.backup.bucket_advice import suggest_removing_delete_markers
 from keystead.admin.backup.proof import prove_backup
 from keystead.admin.backup.restore import from_target
 from keystead.admin.backup.settings.continuous import read_s3_settings
@@ -646,7 +645,7 @@ def test_a_versioned_bucket_keeps_deleted_backups(host: Service, tmp_path: Path,
         bucket.client.delete_object(Bucket="backups", Key=entry["Key"])
     restore = ("restore", "--from", *target, "--data", tmp_path / "new")
     settings = read_s3_settings(tmp_path / "s3.toml")
-    message = suggest_removing_delete_markers("s3://backups/a", settings)
+    message = fail(ExitStatus.NOT_FOUND, *restore)
     assert "delete markers hide" in message
     administrator = {
         "PATH": str(Path(sys.executable).parent),

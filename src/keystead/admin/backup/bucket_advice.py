@@ -41,13 +41,14 @@ def describe_retention_failure(reason: str) -> str:
     )
 
 
-def suggest_removing_delete_markers(target: str, s3: S3Settings | None) -> str | None:
-    """Return how to get back the deleted backups of a versioned bucket; None if the target hides none."""
+def suggest_removing_delete_markers(target: str, s3: S3Settings | None, prefix: str = "") -> str | None:
+    """Return how to get back the deleted backups of a versioned bucket; None if it hides none under ``prefix``."""
     if s3 is None:
         return None
     directory = open_bucket(target, s3, "")
     try:
-        if not any(name.endswith(CIPHERTEXT_SUFFIX) for name in directory.list_hidden_names()):
+        hidden = directory.list_hidden_names()
+        if not any(name.startswith(prefix) and name.endswith(CIPHERTEXT_SUFFIX) for name in hidden):
             return None
         finding = "delete markers hide backups in this bucket"
     except PeerUnavailable:  # the permission to list versions is optional

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.backup.bucket_advice import suggest_removing_delete_markers
 from keystead.admin.backup.restore.replay import ReplayOptions
 from keystead.admin.backup.restore.survey import FoundBackup, Stream, Survey
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
@@ -106,8 +107,11 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str
         )
     if survey.streams and options.source.until is not None:
         return NotFoundError(f"{target} has no such backup from before --until", "choose a later time")
+    problem = f"there is no encrypted backup in {target}/{prefix}"
+    if step := suggest_removing_delete_markers(target, options.source.s3, prefix):
+        return NotFoundError(problem, step)
     return NotFoundError(
-        f"there is no encrypted backup in {target}/{prefix}",
+        problem,
         "specify the directory or URL that was given to keystead backup setup. "
         f"If its backups were deleted and their host still runs, run there: {format_remote_command('backup', 'now')}",
     )
