@@ -101,7 +101,7 @@ def test_a_backup_brings_back_what_was_closed_later_or_is_not_yet_destroyed() ->
     backups = [
         ClosedKeys(),
         None,
-        ClosedKeys(suspended=["reinstated"], shredded=["shredded"], recoverable=["shredded"]),
+        ClosedKeys(suspended=["reinstated"], shredded=["shredded", "undeleted"], recoverable=["shredded", "undeleted"]),
         ClosedKeys(suspended=["suspended"], shredded=["shredded"]),
     ]
     assert find_recoverable_keys(backups) == [["shredded", "suspended"], None, ["shredded", "suspended"], []]

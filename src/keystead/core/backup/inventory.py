@@ -146,8 +146,9 @@ class RestoredKeys:
         found = Omissions()
         for inventory in inventories:
             absent = {(key_id, WHOLE_KEY) for key_id in inventory.key_ids if key_id not in self.key_ids}
-            found.material.update(absent - self._destroyed)
-            changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if self._is_alive(key_id)}
+            # A key can come back after its destruction, as a new replica or by a quorum.
+            found.material.update(absent - self._destroyed if self.follows(inventory) else absent)
+            changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if key_id in self.key_ids}
             found.changed_keys.update(changed)
             for token in inventory.tokens:
                 if self._is_alive(token.key_id):

@@ -58,17 +58,16 @@ def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str
     A backup also brings back keys that are younger than itself, because the continuous backup follows it. The result
     is None for a backup in which no key was opened.
     """
-    shredded_later: set[str] = set()
-    suspended_now = next((set(closed.suspended) for closed in reversed(backups) if closed is not None), set())
+    newest = next((closed for closed in reversed(backups) if closed is not None), ClosedKeys())
+    closed_now = {*newest.shredded, *newest.suspended}
     results: list[list[str] | None] = []
-    for closed in reversed(backups):
+    for closed in backups:
         if closed is None:
             results.append(None)
             continue
-        later = (shredded_later | suspended_now) - {*closed.shredded, *closed.suspended}
-        results.append(sorted(later | set(closed.recoverable)))
-        shredded_later.update(closed.shredded)
-    return results[::-1]
+        unavailable = {*closed.shredded, *closed.suspended} - set(closed.recoverable)
+        results.append(sorted(closed_now - unavailable))
+    return results
 
 
 def _print_backup(report: StoredBackupReport) -> None:
