@@ -47,6 +47,7 @@ class Operator:
         self.expected: dict[bytes, str] = {}
         """What Decrypt must do with each ciphertext."""
         self.keys: dict[bytes, str] = {}
+        self.keys_of_other_regions: set[str] = set()
         self._undone_revocations: list[bytes] = []
         self.checks_restores = True
         self.last_backup = ""
@@ -177,6 +178,19 @@ class Operator:
             source = "--from TARGET --recovery-key recovery.key"
         return f"keystead restore {source} --data {data}"
 
+    def check_for_silent_omissions(self, options: str, *other_keys: str) -> None:
+        """Restore, and require that each key is there or is named, unless the restore reports unreadable backups."""
+        empty = self.create_host()
+        result = empty.run(
+            f"keystead restore --from {self.target} {options} --accept-gap --data {empty.data}", check=False
+        )
+        if result.returncode:
+            assert "opens no backup" in result.stderr
+            return
+        missing = {*self.keys.values(), *self.keys_of_other_regions, *other_keys} - empty.list_restored_keys()
+        assert all(key in result.stderr for key in missing) or re.search("gap: .* another recovery key", result.stderr)
+        assert not missing or "all keys were opened" not in result.stdout.partition("\nbackup of")[0]
+
     def _remove_missing_modules(self, restored: Host) -> None:
         """A backup lacks the modules that were added after it."""
         for command in find_commands("\n".join(_list_advice(restored.read_status()))):
@@ -190,6 +204,7 @@ class Operator:
         empty = self.create_host()
         try:
             empty.run(self._fill_in_placeholders(self.format_restore_command(status, empty.data)))
+            assert self.keys_of_other_regions <= empty.list_restored_keys()
             empty.start()
             empty.wait_for_modules()
             empty.require_outcomes(promised, "the restore succeeded")

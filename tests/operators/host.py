@@ -64,10 +64,10 @@ class Host:
         self._database_snapshot = ""
         self._log_size_at_start = 0
 
-    def start(self) -> None:
+    def start(self, *options: str) -> None:
         self.changed_at = time.monotonic()
         self._log_size_at_start = len(self._read_whole_log())
-        self.service = Service(self.data, environment=self._build_environment())
+        self.service = Service(self.data, *options, environment=self._build_environment())
         self.kms = self.service.create_client()
         self._impatient_kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         print(f"started {self.data.name}")  # noqa: T201
@@ -142,6 +142,17 @@ class Host:
             print(f"$ {command}\n{result.stdout}{result.stderr}")  # noqa: T201
         assert not check or result.returncode == 0, f"{command} failed: {result.stderr}"
         return result
+
+    def list_restored_keys(self) -> set[str]:
+        """Return the IDs of the keys in all regions of a directory that a restore has written."""
+        key_ids = set()
+        for file in self.data.rglob("repository.sqlite"):
+            with closing(sqlite3.connect(file)) as connection:
+                key_ids |= {key_id for (key_id,) in connection.execute("SELECT key_id FROM keys")}
+        return key_ids
+
+    def read_stream_id(self) -> str:
+        return json.loads((self.data / "coordinator/continuous-backup.progress").read_text())["stream_id"]
 
     def read_status(self) -> dict:
         return json.loads(self.run(f"keystead status --json --data {self.data}", check=False).stdout)

@@ -89,6 +89,46 @@ class History:
         self.operator.recovery_key = f"{self.operator.choose_name('recovery')}.key"
         self.operator.enter("keystead backup recipient add --recovery-key recovery.key")
 
+    def restore_with_outdated_key(self) -> None:
+        outdated = self.operator.recovery_key
+        self.replace_recovery_key()
+        self.work()
+        with self.stopped():
+            self.operator.check_for_silent_omissions(f"--recovery-key {outdated}")
+
+    def fork(self) -> None:
+        """Let a restored host use the target too, and then restore the original's history."""
+        source = f"--from {self.operator.target} --recovery-key {self.operator.recovery_key}"
+        copy = self.operator.create_host()
+        keys_of_copy = []
+        with self.stopped():
+            copy.run(f"keystead restore {source} --data {copy.data}")
+            try:
+                copy.start()
+                copy.wait_for_modules()
+                copy.run(f"keystead backup setup {source.replace('--from', '--to')} --data {copy.data}")
+                if self.random.randrange(2):
+                    keys_of_copy.append(copy.kms.create_key()["KeyMetadata"]["KeyId"])
+                else:
+                    copy.kms.disable_key(KeyId=next(iter(self.keys.values())))
+            finally:
+                copy.stop()
+        self.work()
+        with self.stopped():
+            assert "went on separately" in copy.run(f"keystead restore {source} --dry-run", check=False).stderr
+            for host in (self.host, copy):
+                options = f"--recovery-key {self.operator.recovery_key} --backup {host.read_stream_id()}"
+                self.operator.check_for_silent_omissions(options, *keys_of_copy)
+        choice = f"--backup {self.host.read_stream_id()}"
+        self.operator.follow(f"keystead restore {source} {choice} --data {self.operator.create_host().data}")
+
+    def add_region(self) -> None:
+        self.host.stop()
+        self.host.start("--region", "us-east-1", "--region", "us-west-2")
+        key = self.host.service.create_client("us-west-2").create_key()["KeyMetadata"]["KeyId"]
+        self.operator.keys_of_other_regions.add(key)
+        self.back_up()
+
     def change_target(self) -> None:
         self.operator.target = self.operator.target.with_name(self.operator.choose_name("target"))
         self.operator.target.mkdir()
@@ -217,7 +257,7 @@ class History:
         self.work()
         with self.stopped():
             pattern = self.random.choice(("*.segment", "*.age") if self.is_automatic else ("*.segment",))
-            file = max(self.operator.target.rglob(pattern), key=lambda path: path.stat().st_mtime_ns)
+            file = max((self.operator.target / self.host.read_stream_id()).glob(pattern))
             damage = self.random.choice((_overwrite, Path.unlink))
             print(f"{damage.__name__}: {file}")  # noqa: T201
             damage(file)
@@ -272,8 +312,16 @@ STEPS = (
 
 def choose_steps(random: Random, count: int, *, is_automatic: bool) -> list[str]:
     """Return random steps. A revert goes back across some of those before it."""
-    recipient_steps = ["replace_recovery_key", "add_recovery_key"] * is_automatic
-    steps = random.choices([*STEPS, "revert_host", "revert_host", *recipient_steps], k=count)
+    automatic_steps = [
+        "replace_recovery_key",
+        "add_recovery_key",
+        "restore_with_outdated_key",
+        "fork",
+        "fork",
+    ] * is_automatic
+    steps = random.choices([*STEPS, "revert_host", "revert_host", *automatic_steps], k=count)
     if "revert_host" in steps:
         steps.insert(random.randint(0, steps.index("revert_host")), "take_snapshot")
+    if is_automatic and not ON_POSTGRESQL and random.randrange(3) == 0:
+        steps.insert(0, "add_region")
     return steps

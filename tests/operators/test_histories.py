@@ -97,6 +97,12 @@ def test_the_advice_after_a_revert_loses_nothing(operator, setup, steps):
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("step", ["fork", "restore_with_outdated_key"])
+def test_no_restore_omits_a_key_in_silence(operator, step):
+    play(operator, Random(0), AUTOMATIC_BACKUPS, [step] if ON_POSTGRESQL else ["add_region", step])
+
+
+@pytest.mark.soak
 def test_a_restored_host_gets_healthy_without_a_module_that_its_backup_lacks(operator):
     play(operator, Random(0), MANUAL_BACKUPS, ["change_members", "lose_host"])
 
