@@ -96,7 +96,7 @@ class RegionRestore:
 
     def _ask_for_choice(self, found: dict[str, HostHistory]) -> UsageError:
         choices = []
-        for stream_id, history in found.items():
+        for stream_id, history in sorted(found.items(), key=lambda item: self._candidates[item[0]].stream.epoch):
             stream = self._candidates[stream_id].stream
             others = [other for other in found.values() if other is not history]
             own = sorted({name for other in others for name in histories.list_differences(other, history)})
