@@ -259,6 +259,12 @@ _EVENT_MISTAKES = {
     "owners learn the names of others": Mistake(
         "core/audit/accounts.py", "else _anonymize_claims(claims)", "else claims", _EVENT_LOOKUP_TESTS
     ),
+    "other accounts see the caller's access key": Mistake(
+        "core/audit/accounts.py",
+        "blocks.PARAMETERS_CONTEXT_KEY}",
+        'blocks.PARAMETERS_CONTEXT_KEY, "access-key"}',
+        "unit/services/event_reader/test_access_keys.py",
+    ),
 }
 
 _KMIP_OBJECT_TESTS = "unit/services/kmip/test_object_store.py"

@@ -439,6 +439,24 @@ def test_events_by_key_and_caller(page, kms):
     expect(page.get_by_text("No matching events.")).to_be_visible()
 
 
+def test_events_by_access_key(page, kms, service):
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    kms.create_alias(AliasName="alias/traced", TargetKeyId=key)
+    kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
+    open_view(page, "#/events?key=traced")
+    rows = page.get_by_role("group", name="Events", exact=True).locator("tbody tr")
+    page.get_by_role("link", name=service.environment["AWS_ACCESS_KEY_ID"]).first.click()
+    expect(page.get_by_text("Events can be found by access key since the first event")).to_be_visible()
+    page.get_by_label("Requests").select_option("changes")
+    expect(rows).to_contain_text(["to root", "alias/traced"])
+    assert find_accessibility_violations(page) == []
+    for value, shown in (("AKIA" + "A" * 16, "No matching events."), ("secret", "This is not the ID of an access key")):
+        page.get_by_role("textbox", name="Access key").fill(value)
+        page.get_by_role("button", name="Look up").click()
+        expect(page.get_by_text(shown)).to_be_visible()
+    assert "secret" not in page.url
+
+
 def test_the_chart_counts_a_whole_day_and_leads_to_its_events(page, company_keys):
     open_view(page, "#/events?key=alias/payments/cards&caller=root&kind=changes")
     expect(page.locator(".chart ~ .card-foot")).to_contain_text("2 events, 0 failed")

@@ -34,6 +34,7 @@ from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
 
 SECOND_ACCOUNT = AccountId("444455556666")
 READER_ADDRESS = "events"
+_AUDITOR = {"access-key": "AKIA" + "A" * 16}
 _UNLIMITED_RETENTION = RetentionPolicy(36_500, 1.0)
 
 
@@ -132,7 +133,7 @@ class EventLookupHost:
         """Have a module authorize a customer's request for events."""
         body, front_end = json.encode(members), self.front_ends[0]
         operation: Operation = OPERATIONS[action]
-        outcome = front_end.submit_one(action, body, account=account, principal=root_arn(account))
+        outcome = front_end.submit_one(action, body, account=account, principal=root_arn(account), context=_AUDITOR)
         authenticated = AuthenticatedRequest(b"", b"", account, REGION)
         return AdmittedRequest(operation, body, decode_request(action, body), authenticated), ExecutedRequest(outcome)
 

@@ -25,12 +25,10 @@ KEY = SERVICE.key
 AUDIT_EVENT = build_event_for_local_action(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 
 
-def make_memory_trail(log: MemoryLog | None = None) -> IdentityAuditTrail:
+def make_memory_trail(log: MemoryLog | None = None, level: int = MIN_FORMAT_LEVEL_FOR_HISTORY) -> IdentityAuditTrail:
     """Return an audit trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
-    return IdentityAuditTrail(
-        lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: MIN_FORMAT_LEVEL_FOR_HISTORY
-    )
+    return IdentityAuditTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: level)
 
 
 def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]:

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import chdir
 from pathlib import Path
+from typing import Final
 
 from keystead import errors
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
@@ -15,11 +16,14 @@ from keystead.identifiers import (
     KeyId,
     Region,
     is_alias_name,
+    key_arn,
     key_id_from_arn,
     parse_arn,
 )
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
+
+_NAMES_TIMEOUT_SECONDS: Final = 5
 
 
 def resolve_key_name(data: Path, key: str) -> str:
@@ -63,6 +67,23 @@ def resolve_key_arn(data: Path, key: str) -> str:
     if installation is None:
         return key
     return f"arn:{PARTITION}:kms:{installation.region}:{installation.account_id}:key/{resolve_key_name(data, key)}"
+
+
+def read_key_names(data: Path) -> dict[str, str]:
+    """Return the first name of each key that has one, by ARN; empty if the repository cannot be read."""
+    if not data.is_dir() or DataDirectory(data).read_installation() is None:
+        return {}
+    try:
+        with chdir(data):
+            return asyncio.run(_read_first_aliases())
+    except (errors.KeysteadError, OSError):
+        return {}
+
+
+async def _read_first_aliases() -> dict[str, str]:
+    async with asyncio.timeout(_NAMES_TIMEOUT_SECONDS), open_database_context(locate_repository(Path())) as database:
+        aliases = await SqlKeyReader(database).list_first_aliases()
+    return {key_arn(region, account, key): name.removeprefix(ALIAS_PREFIX) for region, account, key, name in aliases}
 
 
 async def _read_alias(account: AccountId, region: Region, alias: AliasName) -> str | None:

@@ -35,6 +35,7 @@ from keystead.services.authentication.audit_trail import ChangeRecorder, Identit
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, IdentityStoreCache
+from keystead.services.authentication.deactivated_keys import DeactivatedKeyRecorder
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.server import CachingMacKeyProvider, ClientConnection
@@ -129,6 +130,10 @@ class _AuthenticationProcess:
         )
 
         self._authenticator = Authenticator(self._credentials, frozenset(domains), self._randomness)
+        self._deactivated_keys = DeactivatedKeyRecorder(
+            trail, self._clock, self._randomness, log.create_throttled_logger("attempts_not_recorded")
+        )
+        self._authenticator.signature_verifier.on_deactivated_key = self._deactivated_keys.add
         self._storage_authorizer = self._create_storage_authorizer()
         self._identity_requests = self._create_identity_request_handler()
         self._key_refresher = create_key_refresher(
@@ -178,6 +183,7 @@ class _AuthenticationProcess:
             await listener.close()
             for task in running:
                 task.cancel()
+        await self._deactivated_keys.flush()
         await self._last_use_store.synchronize_file()
 
     def _create_module_sessions(self) -> dict[Region, connected_modules.ControlOnlyModuleSession]:
@@ -253,6 +259,7 @@ class _AuthenticationProcess:
         yield service_config.watch_identity_store(
             partial(asyncio.to_thread, self._credentials.refresh), log.create_throttled_logger("register_not_followed")
         )
+        yield self._deactivated_keys.run()
         if self._key_refresher is not None:
             yield self._key_refresher.run()
         yield service_config.watch_module_addresses(

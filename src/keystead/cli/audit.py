@@ -45,6 +45,10 @@ def show(  # noqa: PLR0913, options of a command
     *,
     key: KeyFilterOption = "",
     principal: PrincipalFilterOption = "",
+    access_key: Annotated[
+        str | None,
+        typer.Option(metavar="ID", help="Only this access key, and the sessions that were obtained with it."),
+    ] = None,
     operation: OperationFilterOption = "",
     request: Annotated[
         str, typer.Option(metavar="ID", help="Only the request with this ID, as returned to the client.")
@@ -59,6 +63,8 @@ def show(  # noqa: PLR0913, options of a command
 ) -> None:
     """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events.
 
+    A terminal shows current names and the access key. Pipes and files get ARNs.
+
     A change of a key shows NotStored: if the database refused it, and MaybeStored: if storing it was not confirmed.
     """
     from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
@@ -71,6 +77,7 @@ def show(  # noqa: PLR0913, options of a command
         since=since,
         until=until,
         failed=failed,
+        access_key=access_key,
     )
     raise typer.Exit(show_audit_records(data, tuple(trail or ()), archive, filter_options, as_json=as_json))
 

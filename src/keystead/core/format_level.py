@@ -99,6 +99,10 @@ class PermittedFormatLevel:
         """
         return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
+    def is_known_to_be_below(self, level: int) -> bool:
+        """Whether a coordinator has reported the current format level, and that is lower than ``level``."""
+        return self._level is not None and self._level < level
+
     def require_at_least(self, level: int) -> None:
         """Check that the module may write this version of the data formats (``level``).
 

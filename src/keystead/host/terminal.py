@@ -81,6 +81,11 @@ def format_export_commands(environment: Mapping[str, str]) -> list[str]:
     return [*others, *(f"export {name}={shlex.quote(value)}" for name, value in environment.items())]
 
 
+def is_output_a_terminal() -> bool:
+    """Return whether standard output goes to a terminal, and not to a program or a file."""
+    return sys.stdout.isatty()
+
+
 def is_interactive() -> bool:
     """Return whether a user is at a terminal, and no program captures the output."""
     return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()

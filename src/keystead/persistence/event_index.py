@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.audit.access_keys import is_access_key_missing
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
     AuditRecordsForAccount,
@@ -27,6 +28,7 @@ from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import iter_entries
 from keystead.core.ports import LogDiskUsage
 from keystead.core.protocols.event_counts import CountQuery
+from keystead.core.protocols.proof import decode_caller_claims
 from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
 from keystead.persistence.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
@@ -58,6 +60,11 @@ _UPGRADE_TO_VERSION_2: Final = f"""
     PRAGMA user_version = 2;
     COMMIT;
 """  # noqa: S608 - only constants
+# An account's records from the time `since` up to the sequence number `last` are all indexed by access key. Version 0.5
+# ignores this table, whereas a new schema version would make it delete the index after a downgrade.
+_ACCESS_KEY_COVERAGE_SCHEMA: Final = """
+    CREATE TABLE IF NOT EXISTS access_key_coverage (account INTEGER PRIMARY KEY, since INTEGER, last INTEGER)
+"""
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
 _MAX_INTEGER: Final = 2**53 - 1
@@ -98,6 +105,7 @@ class EventIndex:
         if database.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
             database.close()
             raise sqlite3.DatabaseError("the event index has an unsupported schema version")
+        database.execute(_ACCESS_KEY_COVERAGE_SCHEMA)
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
@@ -143,11 +151,34 @@ class EventIndex:
         ).fetchone()
         return 0 if first == (0,) else since, until
 
+    def get_start_of_access_keys(self, module: ModuleId, account: str) -> int:
+        """Return the time from which the account's events can be found by access key; 0 if all of them can."""
+        return self._read_start_of_access_keys(self._find_account_id(module, account))
+
+    def _read_start_of_access_keys(self, account: int | None) -> int:
+        # If the coverage does not reach the newest record, Keystead 0.5 has indexed that record.
+        found = self._database.execute(
+            "SELECT coalesce(since, time + 1) FROM uses LEFT JOIN access_key_coverage USING (account, last) "
+            "WHERE uses.account = ? ORDER BY before DESC LIMIT 1",
+            (account,),
+        ).fetchone()
+        return 0 if found is None else int(found[0])
+
+    def _extend_access_key_coverage(self, account: int, uses: AuditRecordsForAccount, time: int) -> None:
+        """Cover the records that are about to be indexed, or start after them if one lacks its access key."""
+        if any(map(is_access_key_missing, map(decode_caller_claims, uses.standings))):
+            since = time + 1
+        else:
+            since = self._read_start_of_access_keys(account)
+        self._database.execute(
+            "REPLACE INTO access_key_coverage VALUES (?, ?, ?)", (account, since, uses.last_sequence_number)
+        )
+
     def restart_indexing_for_module(self, module: ModuleId, position: TrailPosition) -> None:
         """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
-            for table in ("attributes", "counted_keys", "counters", "uses"):
+            for table in ("access_key_coverage", "attributes", "counted_keys", "counters", "uses"):
                 self._database.execute(
                     f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - one of the names above
                     "(SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ?)",
@@ -187,6 +218,7 @@ class EventIndex:
                 until = max(until, uses.time)  # a clock may be set back, and times are searched
                 since = min(since, until)
                 account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
+                self._extend_access_key_coverage(account, uses, until)
                 self._database.execute(
                     "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
                     (account, before, uses.last_sequence_number, until, encoded),

@@ -186,6 +186,13 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
             for name, head, names in rows
         ]
 
+    async def list_first_aliases(self) -> list[tuple[str, ...]]:
+        """Return the region, account, ID and first alias of every key that has one; raises RecordError."""
+        rows = await self._database.fetch(
+            "SELECT region, account, key_id, min(name) FROM aliases GROUP BY region, account, key_id", ()
+        )
+        return [tuple(map(_require_str, row)) for row in rows]
+
     async def list_kmip_objects(
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
     ) -> list[KeyRecord]:

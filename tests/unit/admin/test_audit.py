@@ -19,6 +19,7 @@ from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.formatting import format_time
 from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.services.archiver.archives import format_audit_file_name
 from tests.simulators.audit_trails import (
@@ -394,3 +395,45 @@ def test_an_empty_archive_fails_verification_unless_the_local_trails_are_whole(s
 @pytest.mark.parametrize("operation", ["backup-add-recipient", "repository-accept-loss"])
 def test_every_audited_command_can_be_searched_for(shell: Shell, operation: str) -> None:
     assert shell.list_shown_requests("--operation", operation) == []
+
+
+LEAKED, FIRST_SESSION, SECOND_SESSION, THIRD_SESSION = "AKIA" + "L" * 16, *("ASIA" + letter * 16 for letter in "ABC")
+
+
+def make_signed_block(number: int, access_key: str, action: str = "Decrypt", **details: str) -> Any:
+    context = {"access-key": access_key} | ({"origin-access-key": LEAKED} if access_key.startswith("ASIA") else {})
+    claims = replace(make_user_claims("ada"), action=action, context=context)
+    return make_audit_block(number, standing=claims, contexts=(details,))
+
+
+def test_a_search_by_access_key_follows_sessions_that_began_before_its_start(data, capsys):
+    write_audit_file(
+        data / "module-3" / "audit",
+        make_signed_block(10, FIRST_SESSION, "sts:AssumeRole", accessKeyId=SECOND_SESSION),
+        make_signed_block(11, SECOND_SESSION, "sts:AssumeRole", accessKeyId=THIRD_SESSION),
+    )
+    signers = (LEAKED, FIRST_SESSION, SECOND_SESSION, THIRD_SESSION, "AKIA" + "X" * 16)
+    write_audit_file(data / "module-1" / "audit", *[make_signed_block(*pair) for pair in enumerate(signers, 20)])
+    show, options = Shell(data, capsys).list_shown_requests, ("--since", format_time(FIXED_NOW_MS + 15_000))
+    assert show(*options, "--access-key", LEAKED) == [20, 21, 22, 23]
+    assert show(*options, "--access-key", FIRST_SESSION) == [21, 22, 23]
+    assert show(*options, "--access-key", SECOND_SESSION) == [22, 23]
+
+
+def test_a_search_by_access_key_says_since_when_events_name_it(data, capsys):
+    write_audit_file(data / "module-1" / "audit", make_signed_block(20, LEAKED))
+    assert run_cli(["audit", "show", "--access-key", LEAKED, "--data", str(data)]) == ExitStatus.DONE
+    assert f"only since {format_time(FIXED_NOW_MS + 6000)}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("value", ["", LEAKED.lower(), LEAKED[:-1], "s3cr3t/+" * 5])
+def test_a_malformed_access_key_is_refused_and_not_repeated(data, capsys, value):
+    error = Shell(data, capsys)("show", "--access-key", value, ending=ExitStatus.USAGE)
+    assert "not the ID of an access key" in error
+    assert "s3cr3t" not in error
+
+
+def test_looking_for_key_names_does_not_create_a_lost_repository(data):
+    before = set(data.rglob("*"))
+    assert run_cli(["usage", "--data", str(data)]) == ExitStatus.DONE
+    assert set(data.rglob("*")) == before

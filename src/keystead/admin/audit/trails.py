@@ -1,12 +1,13 @@
 """``keystead audit``: prints the audit trails of a host, and verifies that they are complete and unchanged."""
 
+import re
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from heapq import merge
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, TypeAlias
@@ -14,11 +15,13 @@ from uuid import UUID
 
 import msgspec
 
+from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
 from keystead.admin.audit.principal_commands import get_current_trail_name
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
-from keystead.core.audit import archiving, blocks, events
+from keystead.core.audit import access_keys, archiving, blocks, events
+from keystead.core.audit.identity_events import DEACTIVATED_ACCESS_KEY_CODE, is_identity_event
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import (
     MAYBE_STORED_PREFIX,
@@ -28,9 +31,9 @@ from keystead.core.audit.unstored_changes import (
 )
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS, OPERATIONS_THAT_NEED_CONFIRMATION, UNDELETE_KEY_ACTION
-from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.config import schema
@@ -45,7 +48,9 @@ _COMMAND_PREFIXES: Final = ("principal-", "emergency-", "backup-", "repository-"
 _MEANING_BY_CODE_PREFIX: Final = {
     NOT_STORED_PREFIX: "the change was authorized, but the database or the other region refused it with that error",
     MAYBE_STORED_PREFIX: "the change was authorized, but storing it was not confirmed; check the current state",
+    DEACTIVATED_ACCESS_KEY_CODE: "is a refused attempt by someone with the secret; only a sample of these is recorded",
 }
+_ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
 _AUDIT_FILE_SUFFIX: Final = ".log"
 _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
@@ -302,6 +307,7 @@ class AuditFilterOptions(msgspec.Struct, frozen=True, kw_only=True):
     since: str
     until: str
     failed: bool
+    access_key: str | None = None
 
 
 class TrailReport(msgspec.Struct, frozen=True):
@@ -328,14 +334,40 @@ def show_audit_records(
 ) -> int:
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     audit_filter = resolve_filter(data, options)
+    # Records name the long-term access key at the start of a role chain, but not the sessions in between.
+    if options.access_key and options.access_key.startswith("ASIA"):
+        sessions = _find_later_sessions(find_trails(data, directories, archive), options.access_key, audit_filter.since)
+        audit_filter = msgspec.structs.replace(audit_filter, access_keys=sessions)
     trails = find_trails(data, directories, archive)
     search = AuditSearch(trails, audit_filter)
-    format_entry = events.format_event_line if as_json else _format_entry
+    format_entry = _choose_line_format(data, as_json=as_json)
     if terminal.stream_lines(map(format_entry, search.iter_entries())):
         require_intact_trails(trails)
         search.explain_missing_records()
         search.explain_codes()
+        if options.access_key:
+            search.explain_access_keys()
     return terminal.ExitStatus.DONE
+
+
+def _choose_line_format(data: Path, *, as_json: bool) -> Callable[[AuditEntry], str]:
+    if as_json:
+        return events.format_event_line
+    return NamedLineFormatter(data).format_line if terminal.is_output_a_terminal() else format_line_with_arns
+
+
+def _find_later_sessions(trails: Sequence[StoredTrail], access_key: str, since: int) -> frozenset[str]:
+    """Return a session's access key with those that came from it; raises OperatorError."""
+    start = max(since - MAX_SESSION_DURATION_MS, 0)
+    # A module's trail has no sessions, so reading it ends at its first record.
+    entries = [
+        takewhile(lambda entry: is_identity_event(entry.standing), trail.read_entries(start)) for trail in trails
+    ]
+    found = access_keys.follow_sessions(access_key, chain.from_iterable(entries))
+    for trail in trails:
+        if trail.problem:
+            terminal.print_message(f"warning: sessions may be missing: the trail of {trail.name} is {trail.problem}")
+    return found
 
 
 def resolve_filter(data: Path, options: AuditFilterOptions) -> AuditFilter:
@@ -354,6 +386,9 @@ class AuditSearch:
         self._trails = trails
         self._filter = audit_filter
         self._has_matches = False
+        self._first_time = 0
+        self._last_time_without_access_key = 0
+        self._created_access_keys: list[str] = []
         self._code_prefixes: set[str] = set()
         self._unmatched_options: dict[str, AuditFilter] = {}
         """The options that no record has matched so far, each as a filter of its own."""
@@ -371,6 +406,7 @@ class AuditSearch:
         corrected = apply_corrections(filter(by_request.matches, self._read_all_entries()))
         for entry in filter(self._filter.matches, corrected):
             self._has_matches = True
+            self._created_access_keys += access_keys.list_created_access_keys(entry)
             if entry.use.code:
                 self._code_prefixes.update(filter(entry.use.code.startswith, _MEANING_BY_CODE_PREFIX))
             yield entry
@@ -378,6 +414,9 @@ class AuditSearch:
     def _read_all_entries(self) -> Iterator[AuditEntry]:
         sources = [trail.read_entries_with_corrections(self._filter.since) for trail in self._trails]
         for entry in merge(*sources, key=lambda entry: entry.time):
+            self._first_time = self._first_time or entry.time
+            if self._filter.access_keys and access_keys.is_access_key_missing(entry.standing):
+                self._last_time_without_access_key = max(self._last_time_without_access_key, entry.time)
             for option, criterion in list(self._unmatched_options.items()):
                 if criterion.matches(entry):
                     del self._unmatched_options[option]
@@ -393,11 +432,29 @@ class AuditSearch:
                 "check the spelling of the filters; other hosts and regions have their own audit trails",
             )
         shortened = ", ".join(trail.name for trail in self._trails if trail.lacks_older_files)
-        if shortened and (self._filter.key or self._filter.principal or not self._has_matches):
+        is_specific = self._filter.key or self._filter.principal or self._filter.access_keys
+        if shortened and (is_specific or not self._has_matches):
             terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
 
+    def explain_access_keys(self) -> None:
+        """Say what a search by access key has covered, and which other access keys the results lead to."""
+        if self._last_time_without_access_key:
+            terminal.print_message(
+                f"events name their access key only since {format_time(self._last_time_without_access_key)}",
+                "they do once the upgrade to Keystead 0.6 is finished; search earlier events with --principal",
+            )
+        elif self._first_time:
+            terminal.print_message(
+                f"events name their access key since {format_time(self._first_time)}, the oldest that was searched"
+            )
+        if self._has_matches and not any(trail.is_archived for trail in self._trails):
+            terminal.print_message("other hosts and regions have their own audit trails, which --archive can include")
+        terminal.print_message("successful IAM and STS reads, and S3 requests that use no key, are not in audit trails")
+        for created in self._created_access_keys:
+            terminal.print_message(f"warning: these requests created the access key {created}; search for it too")
+
     def explain_codes(self) -> None:
-        """Say what the outcomes of the changes that were not stored mean, if there were any."""
+        """Say what the outcomes that are not errors of the API mean, if there were any."""
         for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
             if prefix in self._code_prefixes:
                 terminal.print_message(f"{prefix} {meaning}")
@@ -468,7 +525,14 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
             f"there is no operation {options.operation!r}",
             "use an AWS KMS, STS or IAM operation such as Decrypt, or a command such as principal-put",
         )
+    if options.access_key is not None and not _ACCESS_KEY_PATTERN.fullmatch(options.access_key):
+        # The value is not repeated, because it may be the secret access key.
+        raise UsageError(
+            "the value of --access-key is not the ID of an access key",
+            "use the 20 capital letters and digits that begin with AKIA or ASIA, not the secret",
+        )
     return AuditFilter(
+        access_keys=frozenset([options.access_key] if options.access_key else []),
         key=options.key,
         principal=options.principal,
         operation=options.operation,
@@ -519,13 +583,6 @@ def _parse_head_digest(text: str) -> bytes:
             "for the newest block of a trail",
         )
     return digest
-
-
-def _format_entry(entry: AuditEntry) -> str:
-    shared, record = entry.standing, entry.use
-    keys = ",".join(entry.keys) or "-"
-    request = format_request_id(record.id).decode()
-    return " ".join((format_time(entry.time), shared.action, shared.principal, keys, record.code or "ok", request))
 
 
 def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:

@@ -11,6 +11,7 @@ from keystead.admin.audit.trails import (
     require_intact_trails,
     resolve_filter,
 )
+from keystead.admin.key_names import read_key_names
 from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import terminal
@@ -46,9 +47,10 @@ def show_request_counts(
     elif as_csv:
         terminal.print_lines(*map(format_csv_line, [_HEADINGS, *map(msgspec.structs.astuple, reports)]))
     else:
-        table = create_table(*_HEADINGS)
+        names = read_key_names(data)
+        table = create_table(*_HEADINGS, "key name")
         for report in reports:
-            table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)])
+            table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)], names.get(report.key, "-"))
         create_console().print(table)
     require_intact_trails(trails)
     search.explain_missing_records()

@@ -26,8 +26,10 @@ _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
 """Error codes that a request can get before policies have authorized the caller to use a key."""
 _BATCH_ITEMS_SEPARATOR: Final = " (items "
 """Separates each error code of a batch from the numbers of the items that failed with it."""
-_CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE_CONDITION_KEY})
-"""The caller's condition keys that other accounts may see."""
+_CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset(
+    {"aws:sourceip", "aws:useragent", VIA_SERVICE_CONDITION_KEY, blocks.PARAMETERS_CONTEXT_KEY}
+)
+"""The entries of the caller's context that other accounts may see. Its access keys must never be among them."""
 PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 """Other accounts always see this condition key."""
 _MAX_ENCODED_RECORDS_BYTES: Final = 1024 * 1024
@@ -118,8 +120,13 @@ def _append_encoded_records(uses: AuditRecordsForAccount, written: list[bytes]) 
     """
     content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
     if len(content) > _MAX_ENCODED_RECORDS_BYTES and half:
-        end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
-        return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
+        end = uses.before
+        for records in (uses.uses[:half], uses.uses[half:]):
+            # Claims can have long parameters, so each half gets only its own.
+            own = select_records(uses, records)
+            piece = AuditRecordsForAccount(uses.time, uses.account, end, own.standings, own.keys, own.uses)
+            end = _append_encoded_records(piece, written)
+        return end
     written.append(content)
     return HashChainHead(uses.last_sequence_number, blocks.compute_account_digest(content))
 

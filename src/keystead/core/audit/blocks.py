@@ -17,6 +17,7 @@ from msgspec import Meta
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.protocols.proof import (
+    ACCESS_KEY_CONTEXT_KEYS,
     ORIGINAL_CALLER_CONTEXT_KEY,
     VIA_SERVICE_CONDITION_KEY,
     CallerClaims,
@@ -44,6 +45,10 @@ _RECORDED_CONDITION_KEYS: Final = (
     ORIGINAL_CALLER_CONTEXT_KEY,
     VIA_SERVICE_CONDITION_KEY,
 )
+PARAMETERS_CONTEXT_KEY: Final = "parameters"
+"""The entry of the recorded claims' context that has the parameters of a change. It is never copied from a proof."""
+MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS: Final = 6
+"""Lowest format level at which audit records name access keys and the parameters of changes."""
 
 NonNegativeInt = Annotated[int, Meta(ge=0)]
 QUORUM_PRINCIPAL: Final = "quorum"
@@ -199,13 +204,17 @@ ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AuditRecordsForAccount]] = StrictCodec(
 )
 
 
-def encode_audited_claims(claims: CallerClaims) -> bytes:
+def encode_audited_claims(claims: CallerClaims, parameters: str = "", *, with_access_keys: bool = True) -> bytes:
     """Encode the facts (claims) about an authenticated caller, keeping only those that audit trails record.
 
     Omits the caller's policies and tags, and the information about which other principals exist. These are long, and
     say nothing about the use of keys.
     """
     attached = claims.attached
+    names = _RECORDED_CONDITION_KEYS + ACCESS_KEY_CONTEXT_KEYS if with_access_keys else _RECORDED_CONDITION_KEYS
+    context = {name: claims.context[name] for name in names if name in claims.context}
+    if parameters:
+        context[PARAMETERS_CONTEXT_KEY] = parameters
     return encode_caller_claims(
         CallerClaims(
             claims.principal,
@@ -213,7 +222,7 @@ def encode_audited_claims(claims: CallerClaims) -> bytes:
             claims.region,
             claims.action,
             claims.audience,
-            {name: claims.context[name] for name in _RECORDED_CONDITION_KEYS if name in claims.context},
+            context,
             None if attached is None else IdentityPolicyClaims(attached.unique_id, attached.role, (), "", ()),
         )
     )

@@ -9,13 +9,19 @@ from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
-from keystead.core.audit.blocks import QUORUM_PRINCIPAL
+from keystead.core.audit.blocks import PARAMETERS_CONTEXT_KEY, QUORUM_PRINCIPAL
 from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, IDENTITY_STORE_RESOURCE, OS_USER_NAME_PREFIX
+from keystead.core.audit.parameters import decode_parameters
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.printable import escape_unprintable
 from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
-from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, VIA_SERVICE_CONDITION_KEY, CallerClaims
+from keystead.core.protocols.proof import (
+    ACCESS_KEY_CONTEXT_KEY,
+    ORIGINAL_CALLER_CONTEXT_KEY,
+    VIA_SERVICE_CONDITION_KEY,
+    CallerClaims,
+)
 from keystead.core.request_ids import derive_event_id, format_request_id
 
 _EVENT_VERSION: Final = "1.11"
@@ -32,6 +38,8 @@ _RESOURCE_TYPES: Final = {
 _EVENT_SOURCES: Final = {
     "": KMS_EVENT_SOURCE,
     "iam": "iam.amazonaws.com",
+    "kms": KMS_EVENT_SOURCE,
+    "s3": "s3.amazonaws.com",
     "sts": "sts.amazonaws.com",
     CLI_ACTION_PREFIX: CLI_ACTION_PREFIX,
 }
@@ -80,6 +88,7 @@ class UserIdentity(msgspec.Struct, frozen=True, rename="camel"):
     principal_id: str
     arn: str | UnsetType = UNSET
     account_id: str | UnsetType = UNSET
+    access_key_id: str | UnsetType = UNSET
     user_name: str | UnsetType = UNSET
     session_context: SessionContext | UnsetType = UNSET
     invoked_by: str | UnsetType = UNSET
@@ -123,7 +132,7 @@ class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     source_ip: str | UnsetType = field(name="sourceIPAddress", default=UNSET)
     user_agent: str | UnsetType = UNSET
     error_code: str | UnsetType = UNSET
-    request_parameters: Mapping[str, Mapping[str, str] | tuple[Mapping[str, str], ...]] | UnsetType = UNSET
+    request_parameters: Mapping[str, object] | UnsetType = UNSET
     additional_event_data: AuditRecordLocation
     request_id: str = field(name="requestID")
     event_id: str = field(name="eventID")
@@ -146,7 +155,9 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
     identities = dict(zip(entry.keys, use.contexts, strict=False)) if service else UNSET
     return AuditEvent(
         user_identity=replace(
-            _build_user_identity(claims), invoked_by=claims.context.get(VIA_SERVICE_CONDITION_KEY, UNSET)
+            _build_user_identity(claims),
+            access_key_id=claims.context.get(ACCESS_KEY_CONTEXT_KEY, UNSET),
+            invoked_by=claims.context.get(VIA_SERVICE_CONDITION_KEY, UNSET),
         ),
         event_time=datetime.fromtimestamp(entry.time // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         event_source=_EVENT_SOURCES[service],
@@ -155,7 +166,7 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
         source_ip=claims.context.get("aws:sourceip", UNSET),
         user_agent=claims.context.get("aws:useragent", UNSET),
         error_code=use.code or UNSET,
-        request_parameters=UNSET if service else _build_request_parameters(claims.action, use.contexts) or UNSET,
+        request_parameters=UNSET if service else _build_request_parameters(claims, use.contexts) or UNSET,
         additional_event_data=AuditRecordLocation(
             entry.module.hex(),
             entry.number or UNSET,
@@ -191,13 +202,12 @@ def format_event_line(entry: AuditEntry) -> str:
     return escape_unprintable(msgspec.json.encode(build_cloudtrail_event(entry)).decode())
 
 
-def _build_request_parameters(
-    action: str, contexts: tuple[Mapping[str, str], ...]
-) -> dict[str, Mapping[str, str] | tuple[Mapping[str, str], ...]]:
-    if action in BATCH_OPERATIONS:
+def _build_request_parameters(claims: CallerClaims, contexts: tuple[Mapping[str, str], ...]) -> dict[str, object]:
+    if claims.action in BATCH_OPERATIONS:
         return {"encryptionContexts": contexts} if any(contexts) else {}
     names = _REENCRYPT_CONTEXT_NAMES if len(contexts) == len(_REENCRYPT_CONTEXT_NAMES) else ("encryptionContext",)
-    return {name: context for name, context in zip(names, contexts, strict=False) if context}
+    parameters = decode_parameters(claims.context.get(PARAMETERS_CONTEXT_KEY, ""))
+    return parameters | {name: context for name, context in zip(names, contexts, strict=False) if context}
 
 
 def _build_user_identity(claims: CallerClaims) -> UserIdentity:
@@ -215,7 +225,9 @@ def _build_user_identity(claims: CallerClaims) -> UserIdentity:
         return UserIdentity("Root", account, arn, account, session_context=_build_session_context(claims))
     if not attached.role:
         name = arn.rpartition("/")[2]
-        return UserIdentity("IAMUser", attached.unique_id, arn, account, name, _build_session_context(claims))
+        return UserIdentity(
+            "IAMUser", attached.unique_id, arn, account, user_name=name, session_context=_build_session_context(claims)
+        )
     principal_id = claims.context.get("aws:userid", attached.unique_id)
     issuer = SessionIssuer(attached.unique_id, attached.role, account, attached.role.rpartition("/")[2])
     return UserIdentity(

@@ -18,6 +18,8 @@ CLI_ACTION_PREFIX: Final = "keystead"
 """Prefix of actions performed on the host itself, like ``iam`` for AWS IAM requests."""
 OS_USER_NAME_PREFIX: Final = "host:"
 """Prefix of the name of an operating system user, who has no ARN."""
+DEACTIVATED_ACCESS_KEY_CODE: Final = "AccessKeyDeactivated"
+"""The code of an attempt with a deactivated access key. The caller gets the error for an unknown access key."""
 AffectedResources: TypeAlias = Mapping[str, Mapping[str, str]]
 """Details of each created, changed or used resource, by ARN or ``IDENTITY_STORE_RESOURCE``."""
 
@@ -50,7 +52,9 @@ def is_identity_event(claims: CallerClaims) -> bool:
     return ":" in claims.action
 
 
-def build_audit_block_from_events(events: Sequence[IdentityAuditEvent], now: int) -> RecordBlock:
+def build_audit_block_from_events(
+    events: Sequence[IdentityAuditEvent], now: int, *, with_access_keys: bool = True
+) -> RecordBlock:
     """Return the audit trail block that records these events."""
     names: dict[str, int] = {}
     uses = [
@@ -63,6 +67,5 @@ def build_audit_block_from_events(events: Sequence[IdentityAuditEvent], now: int
         )
         for index, event in enumerate(events)
     ]
-    return RecordBlock(
-        now, tuple([encode_audited_claims(event.standing) for event in events]), tuple(names), tuple(uses)
-    )
+    claims = [encode_audited_claims(event.standing, with_access_keys=with_access_keys) for event in events]
+    return RecordBlock(now, tuple(claims), tuple(names), tuple(uses))

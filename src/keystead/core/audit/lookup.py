@@ -6,7 +6,8 @@ from keystead.core.audit.accounts import list_key_arns_visible_to_caller, select
 from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, AuditRecordsForAccount, HashChainHead
 from keystead.core.audit.events import KEY_RESOURCE_TYPE, KMS_EVENT_SOURCE, is_read_only
 from keystead.core.audit.reading import AuditEntry, iter_entries
-from keystead.core.protocols.event_lookup import HAS_ERROR_ATTRIBUTE, EventQuery
+from keystead.core.protocols.event_lookup import ACCESS_KEY_ATTRIBUTE, HAS_ERROR_ATTRIBUTE, EventQuery
+from keystead.core.protocols.proof import ACCESS_KEY_CONTEXT_KEY
 from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
 
@@ -29,6 +30,8 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
         ("EventSource", KMS_EVENT_SOURCE),
         ("Username", parse_user_name(claims.principal)),  # empty for a caller from another account
     }
+    if ACCESS_KEY_CONTEXT_KEY in claims.context:
+        found.add((ACCESS_KEY_ATTRIBUTE, claims.context[ACCESS_KEY_CONTEXT_KEY]))
     if entry.use.code:
         found.add((HAS_ERROR_ATTRIBUTE, "true"))
     if isinstance(read_only, bool):

@@ -10,7 +10,12 @@ from keystead.core.audit import blocks
 from keystead.core.audit.unstored_changes import is_correction
 from keystead.core.domain.state import derive_module_id, derive_operator_id
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, CallerClaims, decode_caller_claims
+from keystead.core.protocols.proof import (
+    ORIGINAL_CALLER_CONTEXT_KEY,
+    CallerClaims,
+    decode_caller_claims,
+    encode_caller_claims,
+)
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.primitives.digest import Mac
@@ -63,7 +68,7 @@ def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AuditRecords
 def build_block_of_entry(entry: AuditEntry) -> blocks.RecordBlock:
     """Return a block that contains only this entry's record."""
     use = replace(entry.use, claims_index=0, keys=tuple(range(len(entry.keys))))
-    return blocks.RecordBlock(entry.time, (blocks.encode_audited_claims(entry.standing),), entry.keys, (use,))
+    return blocks.RecordBlock(entry.time, (encode_caller_claims(entry.standing),), entry.keys, (use,))
 
 
 class TrailReader:
@@ -289,6 +294,8 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
     """Id or ARN of one of the keys."""
     principal: str = ""
     """ARN of the caller or of its session's role, or any end of it that follows the account or a slash."""
+    access_keys: frozenset[str] = frozenset()
+    """IDs of access keys, one of which signed the request or started its role chain."""
     operation: str = ""
     request: bytes = b""
     """The request id."""
@@ -307,6 +314,7 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
             and self.operation in ("", entry.standing.action.rpartition(":")[2])
             and (not self.failed or entry.use.code != "")
             and (not self.key or any(self.key in (arn, arn.rpartition("/")[2]) for arn in entry.keys))
+            and (not self.access_keys or not self.access_keys.isdisjoint(entry.standing.access_keys))
             and (not self.principal or self._matches_principal(entry.standing))
         )
 

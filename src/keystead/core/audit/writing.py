@@ -126,6 +126,14 @@ class AuditTrail:
         """The total number of records so far, and the digest of the last block."""
         return self._uses, self._digest
 
+    @property
+    def records_access_keys(self) -> bool:
+        """Whether a module's records name access keys and the parameters of changes.
+
+        They also do while the format level is unknown, or each restart would leave a gap. Version 0.5 ignores them.
+        """
+        return not self._permitted.is_known_to_be_below(blocks.MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS)
+
     def record(self, block: blocks.RecordBlock) -> None:
         """Append a block of audit records, and sync it to disk.
 

@@ -10,7 +10,12 @@ from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.principals import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal
-from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, IdentityPolicyClaims
+from keystead.core.protocols.proof import (
+    ACCESS_KEY_CONTEXT_KEY,
+    ORIGIN_ACCESS_KEY_CONTEXT_KEY,
+    ORIGINAL_CALLER_CONTEXT_KEY,
+    IdentityPolicyClaims,
+)
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
@@ -234,6 +239,14 @@ def build_credential_conditions(identity: Identity, session: StsSession | None) 
         elif session.chain:
             conditions[ORIGINAL_CALLER_CONTEXT_KEY] = session.chain[0]
     return conditions
+
+
+def describe_access_keys(access_key_id: str, session: StsSession | None) -> dict[str, str]:
+    """Return the entries of a caller's claims that name its access key, and the one that started its role chain."""
+    entries = {ACCESS_KEY_CONTEXT_KEY: access_key_id}
+    if session is not None and session.origin and "|" not in session.origin:
+        entries[ORIGIN_ACCESS_KEY_CONTEXT_KEY] = session.origin
+    return entries
 
 
 def _normalize_tag_keys(tags: Mapping[str, str]) -> dict[str, str]:

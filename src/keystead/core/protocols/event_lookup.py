@@ -21,6 +21,7 @@ MAX_EVENTS_PER_PAGE: Final = 50
 """The same limit as in CloudTrail."""
 UNBOUNDED_END_MS: Final = 2**53 - 1
 """The end time of a query that specifies none."""
+ACCESS_KEY_ATTRIBUTE: Final = "AccessKeyId"
 HAS_ERROR_ATTRIBUTE: Final = "HasError"
 """The only lookup attribute that CloudTrail does not have."""
 _QUERY_DIGEST_BYTES: Final = 8

@@ -60,6 +60,11 @@ ORIGINAL_CALLER_CONTEXT_KEY: Final = "session-origin"
 It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
 It is not a condition key.
 """
+ACCESS_KEY_CONTEXT_KEY: Final = "access-key"
+"""The entry of ``CallerClaims.context`` with the ID of the access key that signed. It is not a condition key."""
+ORIGIN_ACCESS_KEY_CONTEXT_KEY: Final = "origin-access-key"
+"""The same for the access key that started the role chain. No event shows it, as it may be another account's."""
+ACCESS_KEY_CONTEXT_KEYS: Final = (ACCESS_KEY_CONTEXT_KEY, ORIGIN_ACCESS_KEY_CONTEXT_KEY)
 CREDENTIAL_CONDITION_KEYS: Final = frozenset(
     (
         "aws:multifactorauthage",
@@ -143,6 +148,11 @@ class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return {
             key: value for key, value in self.context.items() if _strip_principal_tag_name(key) in _PROOF_CONDITION_KEYS
         }
+
+    @property
+    def access_keys(self) -> list[str]:
+        """The IDs of the access keys that signed the request and that started its role chain, as far as known."""
+        return [self.context[name] for name in ACCESS_KEY_CONTEXT_KEYS if name in self.context]
 
     @property
     def target_region(self) -> Region:

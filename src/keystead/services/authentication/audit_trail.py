@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.core.audit.blocks import MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     OS_USER_NAME_PREFIX,
@@ -72,6 +73,11 @@ class IdentityAuditTrail:
         self._trail = MultiProcessAuditTrail(log, OperatorKeySigner(key))
         self.operator: Final = derive_operator_id(key.public_key)
 
+    @property
+    def records_access_keys(self) -> bool:
+        """Whether the format level allows events to name access keys."""
+        return self._level() >= MIN_FORMAT_LEVEL_FOR_ACCESS_KEYS
+
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write the events durably to the audit trail, and sign them.
 
@@ -84,7 +90,9 @@ class IdentityAuditTrail:
                 raise NotWrittenDown(
                     f"the disk is almost full: its last {usage.free} free bytes are reserved for revoking access"
                 )
-            trail.record(build_audit_block_from_events(events, self._clock.now()))
+            trail.record(
+                build_audit_block_from_events(events, self._clock.now(), with_access_keys=self.records_access_keys)
+            )
             trail.sign()
 
     def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:

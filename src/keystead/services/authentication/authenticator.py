@@ -1,8 +1,8 @@
 """Verifies each KMS request's signature, and returns a denial or a proof of the caller's identity for the modules."""
 
 from collections import Counter
-from collections.abc import Mapping
-from functools import lru_cache
+from collections.abc import Callable, Mapping
+from functools import lru_cache, partial
 from typing import Final
 
 import msgspec
@@ -87,6 +87,16 @@ class CacheableRequestContext(msgspec.Struct, frozen=True, gc=False):
     via_service: str = ""
 
 
+class RejectedAttempt(msgspec.Struct, frozen=True):
+    """A request whose credentials were not accepted."""
+
+    authorization: Authorization
+    token: bytes | None
+    operation: str
+    connection: Mapping[str, str]
+
+
+UNKNOWN_OPERATION: Final = "Unknown"
 AUTHENTIC_VERDICT: Final = "authentic"
 
 
@@ -95,6 +105,8 @@ class SignatureVerifier:
 
     def __init__(self, credentials: CredentialReader) -> None:
         self._credentials = credentials
+        self.on_deactivated_key: Callable[[Credential, RejectedAttempt], None] = lambda _credential, _attempt: None
+        """Called for each correctly signed attempt with a deactivated access key."""
 
     def find_credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
         """Look up the credential for an access key id and an optional session token.
@@ -114,16 +126,37 @@ class SignatureVerifier:
         Raises ServiceError with the code InvalidSignatureException, UnrecognizedClientException or
         ExpiredTokenException.
         """
+        credential = self.find_credential(claim.template.authorization.access_key_id, claim.token, now)
+        self._verify_signature(claim, credential)
+        return credential
+
+    def _verify_signature(self, claim: UnverifiedRequest, credential: Credential) -> None:
         template = claim.template
         authorization = template.authorization
-        credential = self.find_credential(authorization.access_key_id, claim.token, now)
         if authorization.algorithm == ALGORITHM:
             verify(claim, self.derive_signing_key(credential, authorization, template.scope))
         elif credential.public:
             verify_asymmetric(claim, credential.public)
         else:
             raise _build_signature_version_error("4", "4A")
-        return credential
+
+    def audit_rejected_request(self, claim: UnverifiedRequest, request: AuthenticationRequest, operation: str) -> None:
+        """Report a rejected KMS, STS or IAM request if a deactivated access key has signed it."""
+        connection = build_connection_conditions(request.source, claim.agent, secure=request.secure)
+        attempt = RejectedAttempt(claim.template.authorization, claim.token, operation, connection)
+        self.audit_attempt(attempt, partial(self._verify_signature, claim))
+
+    def audit_attempt(self, attempt: RejectedAttempt, verify_signature: Callable[[Credential], object]) -> None:
+        """Report an attempt if its access key is deactivated, and ``verify_signature`` raises no ServiceError."""
+        credential = self._credentials.find_deactivated(attempt.authorization.access_key_id, attempt.token)
+        if credential is None:
+            return
+        try:
+            # The ID of an access key is not secret. Anyone could otherwise fake attempts, or use up their rate limit.
+            verify_signature(credential)
+        except ServiceError:
+            return
+        self.on_deactivated_key(credential, attempt)
 
     def derive_signing_key(self, credential: Credential, authorization: Authorization, scope: bytes) -> Mac:
         """Return the SigV4 signing key for ``scope``, which must be the authorization's credential scope.
@@ -175,6 +208,7 @@ class Authenticator:
         ``audience`` is the id of the front end that sent the request. Security modules accept the MAC only from that
         front end. ``mac_keys`` has the MAC key for each region. ``now`` is in milliseconds.
         """
+        claim = None
         try:
             claim = parse_signed_request(request, self._templates, now)
             credential = self.signature_verifier.verify_request(claim, now)
@@ -187,6 +221,8 @@ class Authenticator:
                     replace(decode_caller_claims(shared_claims), existing_principals=existing)
                 )
         except ServiceError as error:
+            if claim is not None:
+                self.signature_verifier.audit_rejected_request(claim, request, _get_attempted_operation(claim))
             return RequestFailure(error.code, error.message)
         authorization = claim.template.authorization
         self.last_uses.record(
@@ -240,6 +276,12 @@ class Authenticator:
         return AuthenticationSuccess(proof, mac_key.index, holder.account, Region(request.region))
 
 
+def _get_attempted_operation(claim: UnverifiedRequest) -> str:
+    if claim.target is None:
+        return "GetCallerIdentity"  # the only operation of AWS STS that a front end serves
+    return get_operation_name(claim.target.decode("latin-1")) or UNKNOWN_OPERATION
+
+
 def _collect_request_properties(
     claim: UnverifiedRequest, credential: Credential, request: AuthenticationRequest, audience: OperatorId, now: int
 ) -> CacheableRequestContext:
@@ -276,6 +318,7 @@ def _build_encoded_caller_claims(holder: AccessKeyHolder, proof_context: Cacheab
         raise ServiceError("UnknownOperationException")
     context = {
         **holder.context,
+        **holder.access_keys,
         **build_connection_conditions(proof_context.source, proof_context.agent, secure=proof_context.secure),
     }
     if proof_context.mfa_age_seconds is not None:

@@ -46,6 +46,9 @@ class CredentialReader(Protocol):
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
 
+    def find_deactivated(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
+        """Return a deactivated access key, or a session that came from one. The result must only be audited."""
+
     def find_existing_principals(self, named: Collection[str]) -> dict[str, str]:
         """Return the unique id of each named principal that exists, by ARN."""
 
@@ -250,6 +253,14 @@ class CredentialStore(CredentialReader):
         if found is None and self._check_for_change(snapshot):
             found = self._snapshot.find(access_key_id, session_token)
         return found
+
+    def find_deactivated(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
+        """Return a deactivated access key, or a session that came from one. The result must only be audited."""
+        found = self._snapshot.find_deactivated(access_key_id, session_token)
+        if found is None or self._read_file_stamp is None:
+            return found
+        # After a missed change, which may have activated the key, the request is authenticated again.
+        return found if self._read_file_stamp() == self._loaded_stamp else None
 
     def find_existing_principals(self, named: Collection[str]) -> dict[str, str]:
         """Return the unique id of each named principal that exists, by ARN."""

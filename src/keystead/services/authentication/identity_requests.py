@@ -35,7 +35,7 @@ from keystead.core.identities.request_quotas import (
     RequestLimiter,
     RequestQuotaMeter,
 )
-from keystead.core.identities.session import StsSession, format_iso_time
+from keystead.core.identities.session import StsSession, describe_access_keys, format_iso_time
 from keystead.core.identities.size_quotas import check_size_quota
 from keystead.core.identities.web_tokens import RejectedToken, UnknownIssuerKey
 from keystead.core.policy.budget import EvaluationThrottle
@@ -210,7 +210,8 @@ class IdentityRequestHandler:
         claim = self._parse_signature(signed, form.service, now) if operation.is_signed else None
         last_resource: dict[str, Mapping[str, str]] = {}
         build_context = partial(self._build_context, claim, signed, now, last_resource)
-        request_context = build_context(self._credentials, self._verifier)
+        with self._audit_rejection(claim, signed, form.action):
+            request_context = build_context(self._credentials, self._verifier)
         event = IdentityAuditEvent(
             request_id,
             _describe_caller_for_audit(f"{form.service}:{form.action}", request_context, self._trail.operator),
@@ -243,6 +244,17 @@ class IdentityRequestHandler:
             )
             await self._trail.record(_build_session_event(event, result.session, result.events))
         return result
+
+    @contextmanager
+    def _audit_rejection(
+        self, claim: UnverifiedRequest | None, signed: AuthenticationRequest, action: str
+    ) -> Iterator[None]:
+        try:
+            yield
+        except ServiceError:
+            if claim is not None:
+                self._verifier.audit_rejected_request(claim, signed, action)
+            raise
 
     def _charge_quota_and_record_last_use(
         self, operation: IdentityOperation, request_context: IamRequestContext, quota_charge: RequestQuotaMeter
@@ -501,7 +513,7 @@ def _describe_caller_for_audit(action: str, request_context: IamRequestContext, 
         region,
         action,
         service,
-        _select_string_values(caller.context),
+        _select_string_values(caller.context) | describe_access_keys(caller.access_key_id, caller.session),
         attached=caller.attached,
     )
 

@@ -13,11 +13,12 @@ from msgspec.structs import replace
 
 from keystead.core.identities.client_certificates import index_certificates
 from keystead.core.identities.managed_policies import resolve_managed_policies
-from keystead.core.identities.principals import AccessKey, ClientCertificate, Identity
+from keystead.core.identities.principals import AccessKey, ClientCertificate, Identity, LongTermKey
 from keystead.core.identities.session import (
     StsSession,
     build_credential_conditions,
     collect_caller_id_and_policies,
+    describe_access_keys,
     format_principal_arn,
     is_usable,
 )
@@ -46,6 +47,8 @@ class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
     account_policies: tuple[str, ...]
     default_key: str = ""
     """The default KMS key of this user or role, or else that of its account."""
+    access_keys: Mapping[str, str] = {}
+    """The access keys to audit. They are not in ``context``, where another account's policy could probe them."""
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,9 +92,9 @@ class CredentialSnapshot:
         """All fields of the store except the identities."""
         self.key_owners: Final[dict[str, Identity]] = diff_tuples(before.identities, stored.identities).apply_to_dict(
             {} if previous is None else previous.key_owners,
-            lambda identity: [(key.id, identity) for key in identity.keys if key.active],
+            lambda identity: [(key.id, identity) for key in identity.keys],
         )
-        """The identity of each active access key, by access key id."""
+        """The identity of each access key, active or not, by access key id."""
         self._long_term: dict[str, Credential] = {}
         self._sessions: dict[bytes, Credential] = {}
         self._certificate_holders: dict[bytes, AccessKeyHolder] = {}
@@ -120,22 +123,40 @@ class CredentialSnapshot:
         found = self._sessions.get(session_token) or self._open_session(session_token)
         return found if found is not None and found.access_key_id == access_key_id else None
 
+    def find_deactivated(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
+        """Look up a deactivated access key, or a session that came from one. The result must only be audited."""
+        if session_token is None:
+            found = self._find_access_key(access_key_id, active=False)
+            return None if found is None else self._build_credential(*found)
+        opened = self._decrypt_session(session_token)
+        if opened is None:
+            return None
+        session, identity = opened
+        if session.key.id != access_key_id or self._find_access_key(session.origin, active=False) is None:
+            return None
+        return self._build_credential(session.key, identity, session)
+
     def get_account_policies(self, account: AccountId) -> tuple[str, ...]:
         """Return the service control policies of an account, as JSON."""
         root = self.index.root_users.get(account)
         return () if root is None else resolve_managed_policies(root, self.index.policy_texts).policies
 
-    def _load_access_key(self, access_key_id: str) -> Credential | None:
+    def _find_access_key(self, access_key_id: str, *, active: bool) -> tuple[AccessKey, Identity] | None:
         identity = self.key_owners.get(access_key_id)
         if identity is None:
             return None
         key = next(key for key in identity.keys if key.id == access_key_id)
+        return (key, identity) if key.active == active else None
+
+    def _load_access_key(self, access_key_id: str) -> Credential | None:
+        found = self._find_access_key(access_key_id, active=True)
+        if found is None:
+            return None
         if len(self._long_term) >= _MAX_CACHED_CREDENTIALS:
             self._long_term.clear()
-        credential = replace(self._build_credential(key, identity), public=key.public)
-        return self._long_term.setdefault(access_key_id, credential)
+        return self._long_term.setdefault(access_key_id, self._build_credential(*found))
 
-    def _open_session(self, token: bytes) -> Credential | None:
+    def _decrypt_session(self, token: bytes) -> tuple[StsSession, Identity] | None:
         try:
             session, key = open_session_token(token, self.stored.session_keys)
         except (FormatError, SealError):
@@ -147,6 +168,13 @@ class CredentialSnapshot:
             or not is_usable(session, identity, key.retired_at)
         ):
             return None
+        return session, identity
+
+    def _open_session(self, token: bytes) -> Credential | None:
+        opened = self._decrypt_session(token)
+        if opened is None:
+            return None
+        session, identity = opened
         if self.index.revocation_checker.is_revoked(session):
             return None
         if len(self._sessions) >= _MAX_CACHED_CREDENTIALS:
@@ -168,10 +196,12 @@ class CredentialSnapshot:
         )
 
     def _build_credential(self, key: AccessKey, identity: Identity, session: StsSession | None = None) -> Credential:
+        holder = self._build_access_key_holder(identity, session)
         return Credential(
             access_key_id=key.id,
             secret=Secret.from_buffer(bytearray(key.secret)),
-            holder=self._build_access_key_holder(identity, session),
+            holder=replace(holder, access_keys=describe_access_keys(key.id, session)),
+            public=key.public if isinstance(key, LongTermKey) else b"",
             mfa_time=session.issued if session is not None and session.second_factor else None,
             valid_from=0 if session is None else session.issued,
             expires=None if session is None else session.expires,

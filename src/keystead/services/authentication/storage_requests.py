@@ -45,6 +45,7 @@ from keystead.core.protocols.authentication import (
     StorageRequest,
 )
 from keystead.core.protocols.proof import (
+    ORIGIN_ACCESS_KEY_CONTEXT_KEY,
     PROOF_LIFETIME_MS,
     VIA_SERVICE_CONDITION_KEY,
     CallerClaims,
@@ -58,8 +59,11 @@ from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     MODULES_UNREACHABLE_ERROR,
+    UNKNOWN_OPERATION,
+    RejectedAttempt,
     SignatureVerifier,
     Voucher,
+    build_connection_conditions,
 )
 from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.record_resealing import BucketRecordReencrypter
@@ -174,7 +178,7 @@ class StorageAuthorizer:
         window = s3.MAX_S3_TIME_SKEW_MS if request.chunks is None else _CHUNK_SIGNATURE_MAX_AGE_MS
         claims = s3.parse_s3_signature(method, path, query, headers, now, self._max_presigned_url_seconds, window)
         authorization = claims.authorization
-        credential = self._find_credential(authorization.access_key_id, claims.token, now)
+        credential = self._find_credential(request, claims, now)
         key = self._verifier.derive_signing_key(credential, authorization, authorization.scope.encode())
         claims = claims.verify(key)
         if request.chunks is not None:
@@ -201,17 +205,28 @@ class StorageAuthorizer:
         self._require_access(verified)
         return verified
 
-    def _find_credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
+    def _find_credential(self, request: StorageRequest, claims: s3.S3SignatureFields, now: int) -> Credential:
         """Look up the credential for an access key; raises ServiceError.
 
         A bad session token is reported with Amazon S3's error code InvalidToken, for which AWS KMS has no equivalent.
         """
         try:
-            return self._verifier.find_credential(access_key_id, token, now)
+            return self._verifier.find_credential(claims.authorization.access_key_id, claims.token, now)
         except ServiceError as error:
-            if token and error.code == "UnrecognizedClientException":
+            self._audit_rejected_request(request, claims)
+            if claims.token and error.code == "UnrecognizedClientException":
                 raise ServiceError("InvalidToken", "The provided token is malformed or otherwise invalid.") from None
             raise
+
+    def _audit_rejected_request(self, request: StorageRequest, claims: s3.S3SignatureFields) -> None:
+        authorization = claims.authorization
+
+        def verify_signature(credential: Credential) -> None:
+            claims.verify(self._verifier.derive_signing_key(credential, authorization, authorization.scope.encode()))
+
+        connection = build_connection_conditions(request.source, None, secure=request.secure)
+        attempt = RejectedAttempt(authorization, claims.token, _get_attempted_operation(request), connection)
+        self._verifier.audit_attempt(attempt, verify_signature)
 
     def _parse_bucket_configuration(
         self, body: bytes, request: StorageRequest, claims: s3.S3SignatureFields
@@ -313,16 +328,17 @@ class StorageAuthorizer:
             if self._may_reveal_missing_object(verified)
             else missing_objects.CALLER_MAY_NOT_LIST_BUCKET
         )
+        context = {
+            **_build_condition_values(verified),
+            VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),
+        }
         caller = CallerClaims(
             principal=holder.principal,
             account=holder.account,
             region=verified.region,
             action="",
             audience=audience,
-            context={
-                **_build_condition_values(verified),
-                VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),
-            },
+            context={**context, **holder.access_keys},
             attached=holder.attached,
             chain=(sha256(verified.claims.string_to_sign),),
             account_policies=holder.account_policies,
@@ -333,6 +349,8 @@ class StorageAuthorizer:
                 caller,
                 principal=root_arn(bucket.account),
                 account=bucket.account,
+                # The event belongs to the bucket's owner, who must not see the caller's access key.
+                context={**context, ORIGIN_ACCESS_KEY_CONTEXT_KEY: caller.access_keys[-1]},
                 attached=None,
                 existing_principals=self._find_existing_principals(key_requests.build_default_key_policy(bucket)),
                 account_policies=self._credentials.get_account_policies(bucket.account),
@@ -424,6 +442,14 @@ class StorageAuthorizer:
 
     def _find_existing_principals(self, policy: str) -> dict[str, str]:
         return self._credentials.find_existing_principals(tuple(find_policy_principals(policy)))
+
+
+def _get_attempted_operation(request: StorageRequest) -> str:
+    try:
+        parsed = requests.parse_s3_request(request.method, request.path, request.query, request.headers, request.domain)
+    except ServiceError:
+        return UNKNOWN_OPERATION
+    return parsed.operation.name
 
 
 def _select_bucket_policy(bucket: Bucket, caller_account: AccountId) -> CompiledPolicy | None:

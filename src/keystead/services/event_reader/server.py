@@ -19,6 +19,7 @@ from keystead.core.protocols.event_counts import (
     CountQuery,
 )
 from keystead.core.protocols.event_lookup import (
+    ACCESS_KEY_ATTRIBUTE,
     LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
     SIGNED_CHAIN_HEAD_CODEC,
@@ -198,6 +199,8 @@ class EventReader:
                 last = min(last, SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses)
         uses, has_more = self._select_records(module, query, last, page.limit)
         since, until = self._get_time_range(module, follower, query.account)
+        if query.attribute == ACCESS_KEY_ATTRIBUTE:
+            since = max(since, self._index.get_start_of_access_keys(module, query.account))
         return AuditTrailEvents(module, statement, since if last else 0, until, uses, has_more)
 
     def _get_time_range(self, module: ModuleId, follower: TrailFollower | None, account: str) -> tuple[int, int]:

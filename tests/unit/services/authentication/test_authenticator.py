@@ -107,6 +107,7 @@ def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
     assert claims.action == "DescribeKey"
     assert claims.region == REGION
     assert claims.context == {
+        "access-key": credentials.access_key,
         "aws:securetransport": "true",
         "aws:sourceip": "192.0.2.7",
         "aws:useragent": "newcomer/1",

@@ -239,6 +239,8 @@ def test_the_default_key_is_created_on_behalf_of_its_owner(service):
     )
     assert json.loads(request.body)["KeyId"] == "aws/s3"
     assert claims.is_request_on_callers_behalf
+    assert "access-key" not in claims.context, "the owner may be another account"
+    assert claims.access_keys == [user.access_key]
 
 
 def make_policy(action, resource, effect="Allow", **more):

@@ -13,7 +13,7 @@ import {
     mutedParagraph,
     setContent,
 } from "./elements.js";
-import { formatCount, formatTime } from "./format.js";
+import { formatCount, formatTime, getCallerName } from "./format.js";
 import { keyLink } from "./key-names.js";
 import { call, sleep } from "./service.js";
 import { sortableTable } from "./table.js";
@@ -79,8 +79,8 @@ function matchesFilter(event, { caller, kind, keyId }) {
     return kind === "all" || !READING_OPERATION_PATTERN.test(event.name);
 }
 
-function parseEvent({ EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
-    const { userIdentity: identity, errorCode } = JSON.parse(CloudTrailEvent);
+function parseEvent({ AccessKeyId, EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
+    const { userIdentity: identity, errorCode, requestParameters, recipientAccountId } = JSON.parse(CloudTrailEvent);
     const role = identity.sessionContext?.sessionIssuer?.userName;
     // Also show the token's subject: it is verified, whereas callers choose their own session names.
     const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
@@ -90,6 +90,8 @@ function parseEvent({ EventName, EventTime, ReadOnly, Resources, Username, Cloud
         time: EventTime,
         isChange: ReadOnly === "false",
         keys: Resources.map((resource) => resource.ResourceName),
+        accessKey: AccessKeyId,
+        subject: describeChange(requestParameters ?? {}, recipientAccountId),
         user: Username,
         role,
         caller: Username ? displayName : `account ${identity.accountId}`,
@@ -98,8 +100,25 @@ function parseEvent({ EventName, EventTime, ReadOnly, Resources, Username, Cloud
     };
 }
 
+/** Name the alias or the grantee. A grantee of another account keeps its ARN, as that account chooses its names. */
+function describeChange({ aliasName, granteePrincipal: grantee }, account) {
+    if (!grantee) return aliasName;
+    return `to ${(grantee.split(":")[4] === account && getCallerName(grantee)) || grantee}`;
+}
+
+function renderSecondLine(content) {
+    return h("div", {}, h("small", {}, content));
+}
+
 function listColumns({ keyId: _, ...filter }) {
-    const renderCaller = ({ user, caller }) => (user ? link(["events"], { ...filter, caller: user }, caller) : caller);
+    const renderCaller = ({ user, caller, accessKey }) => [
+        h("div", {}, user ? link(["events"], { ...filter, caller: user }, caller) : caller),
+        accessKey && renderSecondLine(link(["events"], { accessKey, kind: "all" }, accessKey)),
+    ];
+    const renderOperation = ({ name, subject }) => [
+        breakableName(name),
+        subject && renderSecondLine(breakableName(subject)),
+    ];
     return [
         {
             name: "Time",
@@ -107,7 +126,7 @@ function listColumns({ keyId: _, ...filter }) {
             sortBy: (event) => event.time,
             render: (event) => h("span", { class: "nowrap" }, formatTime(event.time)),
         },
-        { name: "Operation", sortBy: (event) => event.name, render: (event) => breakableName(event.name) },
+        { name: "Operation", sortBy: (event) => event.name, render: renderOperation },
         { name: "Caller", sortBy: (event) => event.caller, render: renderCaller },
         { name: "Key", render: (event) => event.keys.map((arn) => h("div", {}, keyLink(arn))) },
         { name: "Result", sortBy: (event) => event.error ?? "Succeeded", render: renderResult },

@@ -26,6 +26,7 @@ import { call } from "./service.js";
 
 const RANKING_SIZE = 5;
 const OTHER_ACCOUNT_PREFIX = "account:";
+const ACCESS_KEY_PATTERN = /^A[KS]IA[A-Z0-9]{16}$/;
 const TIME_RANGES = new Map([
     ["6", "Last 6 hours"],
     ["24", "Last 24 hours"],
@@ -48,29 +49,40 @@ export function renderEventsView({ query, signal }) {
     const filter = {
         key: query.get("key") ?? "",
         caller: query.get("caller") ?? "",
+        accessKey: query.get("accessKey") ?? "",
         kind: REQUEST_KINDS.has(query.get("kind")) ? query.get("kind") : "",
         hours,
     };
     const results = h("div", {});
+    const timeRange = select("hours", TIME_RANGES, hours);
     let lookupController = new AbortController();
 
     function lookUp(newFilter) {
         lookupController.abort();
         lookupController = new AbortController();
+        timeRange.disabled = Boolean(newFilter.accessKey);
+        // The value may be the secret, which must reach neither the browser's history nor the service.
+        if (newFilter.accessKey && !ACCESS_KEY_PATTERN.test(newFilter.accessKey)) {
+            const advice = "Enter the 20 capital letters and digits that begin with AKIA or ASIA.";
+            setContent(results, notice("warning", "This is not the ID of an access key", advice));
+            return;
+        }
         history.replaceState(null, "", buildViewUrl(["events"], newFilter));
         setContent(results, asyncContent(loadResults(newFilter, AbortSignal.any([signal, lookupController.signal]))));
     }
 
     function submit(event) {
         event.preventDefault();
-        lookUp(Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, value.trim()])));
+        const entries = [...new FormData(event.target)].map(([name, value]) => [name, value.trim()]);
+        lookUp({ ...Object.fromEntries(entries), hours: timeRange.value });
     }
 
     const filters = [
         field("Key", input("key", { value: filter.key, placeholder: "Name, ID or ARN" })),
         field("Caller", input("caller", { value: filter.caller, placeholder: "User, role or session" })),
+        field("Access key", input("accessKey", { value: filter.accessKey, placeholder: "AKIA… or ASIA…" })),
         field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
-        field("Time", select("hours", TIME_RANGES, hours)),
+        field("Time", timeRange),
         h("button", { class: "primary" }, "Look up"),
     ];
     const change = ({ target }) => target.matches("select") && target.form.requestSubmit();
@@ -102,6 +114,7 @@ async function loadResults(typedFilter, signal) {
     const { keyId, isUnknown } = key ? await resolveKey(key, signal) : { keyId: "" };
     if (isUnknown && !keyId)
         return notice("warning", `No key has the name ${key}`, "For a deleted or shredded key, enter its ID.");
+    if (filter.accessKey) return loadEventsOfAccessKey({ ...filter, keyId }, signal);
     const thisHour = new Date().setMinutes(0, 0, 0) / 1000;
     const range = { StartTime: thisHour - (hours - 1) * SECONDS_PER_HOUR, EndTime: thisHour };
     const criteria = { ResourceName: keyId || undefined, Username: caller || undefined };
@@ -139,6 +152,28 @@ async function loadResults(typedFilter, signal) {
         canCount && caller && !counts.Callers.length && renderUnknownCallerNotice(caller),
         canCount ? renderCounts(counts, filter, showEvents) : errorNotice(counts),
         list,
+    );
+}
+
+/** List all retained events, because nobody knows when a credential leaked. The service has no counts for them. */
+async function loadEventsOfAccessKey(filter, signal) {
+    const request = { LookupAttributes: [{ AttributeKey: "AccessKeyId", AttributeValue: filter.accessKey }] };
+    const gaps = await call("Keystead.LookupEvents", { ...request, MaxResults: 1 }, signal).catch((error) => error);
+    if (gaps.message?.includes("No event reader")) return renderNoReaderNotice();
+    if (gaps instanceof Error) throw gaps;
+    const since = gaps.CompleteSince ? formatTime(gaps.CompleteSince) : "the first event of this account";
+    return h(
+        "div",
+        { class: "stack" },
+        renderGapWarnings(gaps, 0),
+        h(
+            "p",
+            {},
+            `Events can be found by access key since ${since}. `,
+            "Operators also see its sessions, its IAM requests and attempts after its deactivation: ",
+            code(`keystead audit show --access-key ${filter.accessKey}`),
+        ),
+        card("Events of this access key, at any time", renderEventList(filter, request, signal)),
     );
 }
 

@@ -557,7 +557,15 @@ class LookupAttribute(Shape, frozen=True, kw_only=True):
     """An attribute and value by which to filter events."""
 
     attribute_key: Literal[
-        "EventId", "EventName", "EventSource", "HasError", "ReadOnly", "ResourceName", "ResourceType", "Username"
+        "AccessKeyId",
+        "EventId",
+        "EventName",
+        "EventSource",
+        "HasError",
+        "ReadOnly",
+        "ResourceName",
+        "ResourceType",
+        "Username",
     ]
     attribute_value: Annotated[str, Meta(min_length=1, max_length=2_000)]
 
@@ -667,6 +675,8 @@ class LookedUpEvent(Shape, frozen=True, kw_only=True):
     event_name: str
     read_only: str | None = None
     """``true`` or ``false``."""
+    access_key_id: str | None = None
+    """The access key that signed the request. Absent if the caller belongs to another account."""
     event_time: Timestamp
     event_source: str
     username: str | None = None
@@ -690,7 +700,7 @@ class LookupEventsResponse(Shape, frozen=True, kw_only=True):
     events: list[LookedUpEvent]
     next_token: str | None = None
     complete_since: Timestamp | None = None
-    """Events before this time may be missing; absent if no older events are missing."""
+    """Events before this time may be missing, or lack the requested access key; absent if there are none."""
     complete_until: Timestamp | None = None
     """Events after this time may be missing; absent if all modules are unavailable."""
     modules_away: list[ModuleAway]

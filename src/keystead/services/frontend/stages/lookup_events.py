@@ -158,6 +158,7 @@ def _format_event(entry: AuditEntry, account: str) -> extension.LookedUpEvent:
         event_id=event.event_id,
         event_name=event.event_name,
         read_only=None if event.read_only is msgspec.UNSET else str(event.read_only).lower(),
+        access_key_id=event.user_identity.access_key_id or None,
         event_time=entry.time // _MS_PER_SECOND,
         event_source=event.event_source,
         username=parse_user_name(entry.standing.principal) or None,

@@ -5,6 +5,7 @@ from functools import lru_cache
 
 from keystead import errors
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
+from keystead.core.audit.parameters import encode_parameters
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import AuditDataForBatchItems
 from keystead.core.operations.grant_constraints import get_encryption_context
@@ -15,6 +16,7 @@ from keystead.core.operations.lookup import (
     verify_records_match_request,
 )
 from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
+from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.protocols.module_session.work import RETRYABLE_ERROR_CODES, WorkItemResult
 from keystead.core.protocols.proof import (
     CALLER_CLAIMS_CACHE_ENTRIES,
@@ -32,11 +34,14 @@ def build_audit_block(
     outcomes: Sequence[WorkItemResult],
     batches: Sequence[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]],
     now: int,
+    *,
+    is_detailed: bool,
 ) -> RecordBlock | None:
     """Return the block of audit records for these requests; None if there is nothing to record.
 
     ``verified``, ``opened`` and ``outcomes`` each have one entry per request: its result after authentication, after
-    loading its keys, and after execution. ``batches`` has the per-item results of batch operations.
+    loading its keys, and after execution. ``batches`` has the per-item results of batch operations. With
+    ``is_detailed``, the records name access keys and the parameters of changes.
 
     Requests without a valid proof of authentication are omitted. So are requests that the front end will resubmit:
     those that need a custom key store first, had outdated records or unconfirmed new key material, or arrived before
@@ -52,13 +57,13 @@ def build_audit_block(
         shared_claims = get_encoded_caller_claims(request.item.proof)
         caller_index = caller_indexes.get(shared_claims)
         if caller_index is None:
-            caller_index = caller_indexes[shared_claims] = len(caller_indexes)
-            is_cacheable = len(shared_claims) < MAX_CACHED_CLAIMS_BYTES
-            callers.append(
-                _encode_caller_details_for_audit(shared_claims)
-                if is_cacheable
-                else encode_audited_claims(request.claims)
-            )
+            caller_index = len(callers)
+            if is_detailed and request.claims.action in OPERATIONS_THAT_NEED_CONFIRMATION:
+                callers.append(_encode_claims_of_change(request, with_keys))  # not shared, as the parameters differ
+            else:
+                caller_indexes[shared_claims] = caller_index
+                encode = _encode_claims_cached if len(shared_claims) < MAX_CACHED_CLAIMS_BYTES else _encode_claims
+                callers.append(encode(shared_claims, with_access_keys=is_detailed))
         found = next((found for batch, found in batches if batch is with_keys), ()) if batches else ()
         if not found:
             indexes, contexts = _collect_keys_and_contexts(with_keys, outcome, request.item.body, keys)
@@ -69,10 +74,16 @@ def build_audit_block(
     return RecordBlock(now, tuple(callers), tuple(keys.arns), tuple(uses)) if uses else None
 
 
-@lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)
-def _encode_caller_details_for_audit(shared_claims: bytes) -> bytes:
-    """Return the encoded caller details to record for a request. Cached, because they are the same in many requests."""
-    return encode_audited_claims(decode_caller_claims(shared_claims))
+def _encode_claims_of_change(request: AuthenticatedRequest, opened: RequestWithDecryptedKeys | WorkItemResult) -> bytes:
+    parameters = "" if isinstance(opened, WorkItemResult) else encode_parameters(opened.request)
+    return encode_audited_claims(request.claims, parameters)
+
+
+def _encode_claims(shared_claims: bytes, *, with_access_keys: bool) -> bytes:
+    return encode_audited_claims(decode_caller_claims(shared_claims), with_access_keys=with_access_keys)
+
+
+_encode_claims_cached = lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)(_encode_claims)
 
 
 class _KeyIndex:

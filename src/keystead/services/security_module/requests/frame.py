@@ -238,7 +238,9 @@ class RequestExecutor:
             outcomes = apply_stage_to_each_item(execute, with_keys, WorkItemResult, build_error_outcome)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
-            block = build_audit_block(verified, with_keys, outcomes, batches, now)
+            block = build_audit_block(
+                verified, with_keys, outcomes, batches, now, is_detailed=self._trail.records_access_keys
+            )
             if block is not None:
                 self._trail.record(block)
             self._queue_writes_of_forwarded_requests(with_keys, outcomes)
