@@ -48,9 +48,10 @@ class Service:
         self.level = MAX_SUPPORTED_FORMAT_LEVEL
         self.credentials = CredentialStore(MemoryDisk(randomness), randomness)
         self.callers = {one: Credentials(*self.credentials.create_root_user(one)) for one in (OWNER, STRANGER)}
+        self.verifier = SignatureVerifier(self.credentials)
         self.authorizer = StorageAuthorizer(
             self.credentials,
-            SignatureVerifier(self.credentials),
+            self.verifier,
             lambda: self.credentials.keys_and_settings.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
@@ -241,6 +242,18 @@ def test_the_default_key_is_created_on_behalf_of_its_owner(service):
     assert claims.is_request_on_callers_behalf
     assert "access-key" not in claims.context, "the owner may be another account"
     assert claims.access_keys == [user.access_key]
+
+
+def test_only_a_correctly_signed_attempt_with_a_deactivated_key_is_reported(service):
+    reported, owner = [], service.callers[OWNER]
+    service.verifier.on_deactivated_key = lambda _, attempt: reported.append(attempt.operation)
+    users = service.credentials.identities
+    service.credentials.replace_identities(
+        tuple(replace(user, keys=(replace(user.keys[0], active=False),)) for user in users)
+    )
+    forged = service.expect_denied("DELETE", "/bucket/a/key", Credentials(owner.access_key, "wrong"))
+    assert service.expect_denied("GET", "/bucket/a/key", owner) == forged
+    assert reported == ["GetObject"]
 
 
 def make_policy(action, resource, effect="Allow", **more):
