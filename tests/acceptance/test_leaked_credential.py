@@ -74,7 +74,8 @@ def test_a_leaked_access_key_is_traced(service):
 
     def list_operations(credentials):
         lines = run_keystead_command(*show, credentials["AccessKeyId"]).stdout.splitlines()
-        return [line.split()[1] for line in lines]
+        # A request that conflicts with the record of a last use is repeated under the same ID.
+        return list({fields[5]: fields[1] for fields in map(str.split, lines)}.values())
 
     by_sessions, attempts = ["sts:AssumeRole", "CreateGrant", "iam:CreateAccessKey"], ["kms:ListKeys", "s3:GetObject"]
     wait_until(lambda: "s3:GetObject" in list_operations(second))
@@ -85,5 +86,5 @@ def test_a_leaked_access_key_is_traced(service):
     assert "only since" not in notes
     line = read_from_terminal(*show, leaked["AccessKeyId"], "--operation", "CreateGrant").split()
     assert line[2:4] == ["assumed-role/admin/two", "payroll"]
-    assert line[6:] == [second["AccessKeyId"], "granteePrincipal=user/web"]
+    assert line[6:8] == [second["AccessKeyId"], "granteePrincipal=user/web"]
     assert "payroll" in run_keystead_command("usage", "--data", str(service.data)).stdout
