@@ -162,3 +162,113 @@ def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str,
         assert "--principal misspelled names nothing" in printed
         assert printed.count("names nothing") == 1
         assert "has the name misspelled" in run(f"{command} --key misspelled", ExitStatus.NOT_FOUND)
+
+
+def find_advice(printed: str) -> str:
+    """Return the last advised command, without the program's name."""
+    return printed.rpartition("run: keystead ")[2].splitlines()[0]
+
+
+@pytest.fixture
+def kms(host, run, monkeypatch: pytest.MonkeyPatch):
+    service, certificate = host
+    with monkeypatch.context() as patch:
+        patch.setenv("AWS_CA_BUNDLE", certificate)
+        return service.create_client()
+
+
+def test_credentials_are_replaced_as_advised(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {key} --job encrypt")
+    run(f"access import {user}.profile")
+    before = json.loads(run(f"principal show {user} --json"))
+    (old,) = before["access_keys"]
+    issued = run(find_advice(run(f"access retire {user}", ExitStatus.REFUSED)))
+    assert "has another access key" in issued
+    assert find_advice(run(f"access issue {user} -o third", ExitStatus.REFUSED)) == find_advice(issued)
+    wait_until(lambda: "old, last use recorded" in run(f"access list {user}"))
+    retired = run(find_advice(issued))
+    assert f"{old} may still be in use" in retired
+    assert "no use of the new access key" in retired
+    assert "works" in run(issued.partition("on another computer: keystead ")[2].splitlines()[0])
+    after = json.loads(run(f"principal show {user} --json"))
+    assert after["policies"] == before["policies"]
+    assert old not in after["access_keys"]
+
+
+@pytest.mark.parametrize("options", ["", "--key {}"])
+def test_a_grant_that_writes_a_new_profile_keeps_the_jobs(run, key: str, user: str, options: str) -> None:
+    run(f"access grant {user} --key {key} --job encrypt")
+    run(f"access grant {user} -o new {options.format(key)}")
+    assert [entry["jobs"] for entry in json.loads(run(f"access list {user} --json"))] == [["encrypt"]]
+
+
+def test_revoke_says_what_remains(run, kms, key: str, user: str) -> None:
+    arn = run(f"key create other-{key}").split()[0]
+    principal = json.loads(run(f"access grant {user} --key {key} --key {arn} --json"))["principal"]
+    run(f"access import {user}.profile")
+    grant = kms.create_grant(KeyId=arn, GranteePrincipal=principal, Operations=["Decrypt"])["GrantId"]
+    everyone = run(find_advice(run(f"access list --key {arn}")))
+    assert "root (can give access to others: PutKeyPolicy, CreateGrant)" in everyone
+    assert f"allowed by grant {grant}\n    allowed by policy keystead-access-" in everyone
+    remaining = run(f"access revoke {user} --key {arn}").partition("these jobs remain")[2]
+    assert f"encrypt, decrypt: {key} (arn:" in remaining
+    assert f"still has access to other-{key}" in remaining
+    assert grant in remaining
+
+
+def test_a_name_that_differs_only_in_case_is_pointed_out(run, key: str, user: str) -> None:
+    assert "different principals" not in run(f"access grant {user} --key {key}")
+    for command in (f"access grant {{}} --key {key}", "access revoke {}", "principal put user/{}"):
+        assert f"user/{user} are different principals" in run(command.format(user.upper()))
+
+
+def test_a_key_that_shuts_out_the_root_user_is_reported_as_unread(run, kms, key: str, user: str) -> None:
+    granted = json.loads(run(f"access grant {user} --key {key} --json"))
+    run(f"access import {user}.profile")
+    statement = {"Effect": "Allow", "Principal": {"AWS": granted["principal"]}, "Action": "kms:*", "Resource": "*"}
+    (arn,) = granted["granted"]
+    kms.put_key_policy(KeyId=arn, Policy=json.dumps({"Statement": [statement]}), BypassPolicyLockoutSafetyCheck=True)
+    assert "could not read the key policy" in run(f"access who {key}", ExitStatus.WAITING)
+    explain = f"policy explain --key {key} --principal root --action Decrypt"
+    run(explain, ExitStatus.WAITING)
+    run(f"{explain} --read-as {user}", ExitStatus.REFUSED)
+    (found,) = json.loads(run(f"access who {key} --read-as {user} --json"))["principals"]
+    assert found["principal"] == granted["principal"]
+
+
+def test_explain_covers_more_than_policies(run, key: str, user: str) -> None:
+    run(f"access grant {user} --key {key}")
+    run(f"policy explain --principal {user} --action ListKeys", ExitStatus.REFUSED)
+    explain = "policy explain --principal root --action"
+    run(f"{explain} ListKeys")
+    run(f"{explain} Decrypt", ExitStatus.USAGE)
+    run(f"{explain} Decrpyt --key {key}", ExitStatus.USAGE)
+    run(f"{explain} Decrypt --key missing", ExitStatus.NOT_FOUND)
+    assert "ENCRYPT_DECRYPT" in run(f"{explain} Sign --key {key}", ExitStatus.REFUSED)
+    run(f"key disable {key}")
+    assert "denied because the key is disabled" in run(f"{explain} Decrypt --key {key}", ExitStatus.REFUSED)
+
+
+def test_a_forced_import_keeps_comments(run, user: str) -> None:
+    run(f"access grant {user} --job view -o file")
+    credentials = Path(".aws/credentials")
+    credentials.parent.mkdir()
+    credentials.write_text(
+        f"# mine\n[{user}] # first\n ; second\naws_access_key_id = stale\n\n# [spare]\n[work]\na = b\n"
+    )
+    assert "works" in run("access import file --force")
+    assert credentials.read_text().startswith(f"# mine\n[{user}]\naws_access_key_id = AKIA")
+    assert credentials.read_text().endswith("# first\n; second\n# [spare]\n[work]\na = b\n")
+
+
+def test_what_would_override_a_profile_is_reported(host, run, user: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in host[0].environment.items():
+        monkeypatch.setenv(name, value)
+    for command in (f"access grant {user} --job view -o file", "access import file"):
+        assert "unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY" in run(command)
+    for name, value in (("AWS_CA_BUNDLE", "plain"), ("AWS_REGION", "eu-west-1")):
+        with monkeypatch.context() as patch:
+            patch.setenv(name, value)
+            assert "does not work in this shell" in run("access import file --force")
+    monkeypatch.setenv("AWS_CONFIG_FILE", "file")
+    assert "into itself" in run("access import file --force", ExitStatus.USAGE)

@@ -35,6 +35,11 @@ CaBundleOption = Annotated[
         show_default="the host's certificate, if it is self-signed",
     ),
 ]
+ReadAsOption = Annotated[
+    str | None,
+    typer.Option(metavar="NAME", help="Read the key as this user or role.", show_default="its account's root user"),
+]
+UserArgument = Annotated[str, typer.Argument(help="NAME, user/NAME or the ARN of a user.")]
 
 app = typer.Typer(name="access", help="Let applications and people use keys.", no_args_is_help=True)
 
@@ -51,7 +56,7 @@ def grant(
             metavar="JOB",
             help="encrypt, decrypt, sign, verify, generate-mac or verify-mac; or, for all keys, view or admin. "
             "Can be repeated.",
-            show_default="both jobs that the key is for",
+            show_default="both jobs that the key is for; with a new profile, those granted before",
         ),
     ] = None,
     output: Annotated[
@@ -127,3 +132,56 @@ def revoke(
 
     options = AccessOptions(data=data, keys=tuple(key or ()), jobs=tuple(job or ()), region=region, ca_bundle=ca_bundle)
     raise typer.Exit(revoke_access(name, options, as_json=as_json))
+
+
+@app.command()
+def who(
+    key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key.")],
+    *,
+    read_as: ReadAsOption = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """List everyone who can use a key, by any policy or grant. Exits with 6 if something could not be read."""
+    from keystead.admin.iam.key_lookup import LookupOptions
+    from keystead.admin.iam.who_can import show_key_access
+
+    options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
+    raise typer.Exit(show_key_access(key, options, as_json=as_json))
+
+
+@app.command()
+def issue(
+    name: UserArgument,
+    *,
+    output: Annotated[
+        Path | None,
+        typer.Option("--output", "-o", metavar="FILE", help="File for the profile.", show_default="NAME-DATE.profile"),
+    ] = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Write a profile with a new access key. The user keeps its permissions and its old access key."""
+    from keystead.admin.iam.key_lookup import LookupOptions
+    from keystead.admin.iam.profiles import issue_profile
+
+    options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle)
+    raise typer.Exit(issue_profile(name, options, output, as_json=as_json))
+
+
+@app.command()
+def retire(
+    name: UserArgument,
+    *,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask, even if the access key may be in use.")] = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
+) -> None:
+    """Delete the older of a user's two access keys, or the inactive one."""
+    from keystead.admin.iam.profiles import retire_access_key
+
+    raise typer.Exit(retire_access_key(name, data, confirmed=yes, as_json=as_json))

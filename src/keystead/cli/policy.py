@@ -1,13 +1,13 @@
 """``keystead policy``: evaluates policies and grants with the same code as the security modules."""
 
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
-from keystead.cli.options import JsonOption
-
-PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
+from keystead.cli.access import CaBundleOption, ReadAsOption
+from keystead.cli.options import JsonOption, RegionOption, resolve_data_directory
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="policy", help="Evaluate policies and grants.", no_args_is_help=True)
 
@@ -20,26 +20,30 @@ def _force_subcommand_mode() -> None:
 @app.command()
 def explain(  # noqa: PLR0913, options of a command
     context: typer.Context,
-    policy: Annotated[Path, typer.Argument(help="File with the key policy (JSON).")],
+    policy: Annotated[
+        Path | None,
+        typer.Argument(
+            help="File with a key policy (JSON), which needs no installation.", show_default="the key's own"
+        ),
+    ] = None,
     *,
     principal: Annotated[
-        str, typer.Option(help="ARN of the caller, or with --data its registered name or ROLE/SESSION.")
+        str, typer.Option(help="Name, ROLE/SESSION or ARN of the caller. With a file, a name needs --data.")
     ],
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
     key: Annotated[
-        str,
+        str | None,
         typer.Option(
-            help="ARN of the key, or with --data its name or ID.", show_default="a key in account 000000000000"
+            help="Name, ID or ARN of the key. With a file, a name or ID needs --data.",
+            show_default="with a file, a key in account 000000000000",
         ),
-    ] = PLACEHOLDER_KEY_ARN,
+    ] = None,
     role: Annotated[
         str | None, typer.Option(help="ARN of the role, if the caller is a role session. Not needed with --data.")
     ] = None,
     data: Annotated[
         Path | None,
-        typer.Option(
-            envvar="KEYSTEAD_DATA", help="Data directory from which to load the principal's policies and tags."
-        ),
+        typer.Option(envvar="KEYSTEAD_DATA", help="Data directory of the principal and the key."),
     ] = None,
     grants: Annotated[
         Path | None, typer.Option(help="File with the key's grants, as printed by aws kms list-grants.")
@@ -56,20 +60,31 @@ def explain(  # noqa: PLR0913, options of a command
     encryption_context: Annotated[
         list[str] | None, typer.Option(help="An entry of the encryption context, NAME=VALUE. Can be repeated.")
     ] = None,
+    region: RegionOption = None,
+    ca_bundle: CaBundleOption = None,
+    read_as: ReadAsOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Explain why a request would be allowed or denied. Exits with 0 if it is allowed, and 3 if it is denied."""
+    """Explain why a request would be allowed or denied. Exits with 0 if it is allowed, and 3 if it is denied.
+
+    Without a file, run this on the host. It then exits with 6 if the verdict depends on something that is unknown.
+    """
     from keystead.admin.iam.explain_policy import ExplainOptions, explain_request
 
+    if policy is None:
+        data = resolve_data_directory(context, data or DEFAULT_DATA_DIRECTORY)
     source = context.get_parameter_source("data")
     options = ExplainOptions(
         policy=policy,
         principal=principal,
         role=role,
         data=data,
-        must_be_registered=source is None or source.name != "ENVIRONMENT",
+        must_be_registered=policy is None or source is None or source.name != "ENVIRONMENT",
         action=action,
         key=key,
+        region=region,
+        ca_bundle=ca_bundle,
+        read_as=read_as,
         grants=grants,
         identity_policies=tuple(identity_policy or ()),
         account_policies=tuple(account_policy or ()),

@@ -9,15 +9,20 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.client import aws_files, profile_file
+from keystead.client.connection import create_client
 from keystead.client.kms_client import CallerIdentity, KmsClient, build_credentials
 from keystead.client.login.http_requests import require_secure_url
 from keystead.client.output_file import create_output_file
+from keystead.client.profile_overrides import warn_of_overrides
 from keystead.client.streams import read_file
 from keystead.core.text import decode_text
+from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus, print_json, print_message
 
 _DIRECTORY_MODE: Final = 0o700
 _SECTION_START_PATTERN: Final = re.compile(r"^(?=\[)", re.MULTILINE)
+_COMMENT_PATTERN: Final = re.compile(r"^(?:\[[^]\n]*\])?[ \t]*([#;].*)", re.MULTILINE)
+"""A line that is a comment, or a comment after a heading."""
 
 
 def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) -> int:
@@ -25,11 +30,13 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
     profile = _read_profile(file, name)
     config = aws_files.locate_config_file().resolve()
     credentials = aws_files.locate_credentials_file().resolve()
+    if file.resolve() == config:
+        raise errors.UsageError(f"cannot import {file} into itself", "first run: unset AWS_CONFIG_FILE")
     ca_bundle = config.with_name(f"keystead-{profile.name}-ca.pem")
     headings = {profile.name, f"profile {profile.name}", f"services keystead-{profile.name}"}
     before = {path: aws_files.read_settings(path) for path in (config, credentials)}
-    kept = {path: _remove_sections(text, headings) for path, text in before.items()}
-    if kept != before and not force:
+    existing = {_get_heading(section) for text in before.values() for section in _SECTION_START_PATTERN.split(text)}
+    if existing & headings and not force:
         raise errors.ForbiddenError(
             f"you already have an AWS profile named {profile.name}",
             "choose another name with --profile, or replace that profile and its access key with --force",
@@ -38,16 +45,34 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
     if profile.certificates:
         _replace_file(ca_bundle, profile.certificates)
     access_key = f"[{profile.name}]\n{profile_file.format_access_key(profile)}"
-    _replace_file(credentials, _append_sections(kept[credentials], access_key))
-    _replace_file(config, _append_sections(kept[config], profile_file.format_configuration(profile, ca_bundle)))
+    _replace_file(credentials, _replace_sections(before[credentials], headings, access_key))
+    settings = profile_file.format_configuration(profile, ca_bundle)
+    _replace_file(config, _replace_sections(before[config], headings, settings))
+    problem = _try_installed_profile(profile.name, caller)
     if as_json:
-        print_json({"profile": profile.name, "principal": caller.arn, "endpoint": caller.endpoint})
+        print_json({"profile": profile.name, "principal": caller.arn, "endpoint": caller.endpoint, "problem": problem})
+    result = f"the profile {profile.name} works: you are {caller.arn} at {caller.endpoint}"
+    if problem:
+        result = f"warning: the profile {profile.name} is imported, but does not work in this shell: {problem}"
     print_message(
-        f"the profile {profile.name} works: you are {caller.arn} at {caller.endpoint}",
+        result,
         f"add --profile {profile.name} to commands, or set AWS_PROFILE={profile.name}",
         f"delete {file}, because it contains your secret access key",
     )
+    warn_of_overrides(profile)
     return ExitStatus.DONE
+
+
+def _try_installed_profile(name: str, expected: CallerIdentity) -> str:
+    """Connect as a command with ``--profile`` does, and return the problem; empty if there is none."""
+    try:
+        client = create_client(ConnectionOptions(profile=name), user_agent="keystead")
+        if (client.endpoint.rstrip("/"), client.region) != (expected.endpoint.rstrip("/"), expected.region):
+            return f"its requests would go to {client.endpoint} in {client.region}"
+        caller = client.get_caller_identity()
+    except errors.OperatorError as error:
+        return str(error)
+    return "" if caller.arn == expected.arn else f"you would act as {caller.arn}"
 
 
 def _read_profile(file: Path, name: str | None) -> profile_file.Profile:
@@ -89,20 +114,26 @@ def _read_text(path: Path) -> str:
         raise errors.ForbiddenError(f"cannot read {path} as text", "save the file as UTF-8") from None
 
 
-def _remove_sections(text: str, headings: set[str]) -> str:
-    """Return an INI file without these sections. Everything else, including comments, stays as it is."""
-    sections = _SECTION_START_PATTERN.split(text)
-    return "".join(section for section in sections if _get_heading(section) not in headings)
+def _replace_sections(text: str, headings: set[str], new: str) -> bytes:
+    """Return an INI file with ``new`` in place of these sections, or else at its end. All comments stay."""
+    parts = []
+    for section in _SECTION_START_PATTERN.split(text):
+        if _get_heading(section) in headings:
+            parts += [new, *(f"{comment}\n" for comment in _COMMENT_PATTERN.findall(section))]
+            if new and section.endswith("\n\n"):
+                parts.append("\n")
+            new = ""
+        else:
+            parts.append(section)
+    if new:
+        return aws_files.encode_settings(f"{text.rstrip()}\n\n{new}".lstrip("\n"))
+    return aws_files.encode_settings("".join(parts))
 
 
 def _get_heading(section: str) -> str:
     if not section.startswith("["):
         return ""
     return " ".join(word.strip("\"'") for word in section[1:].partition("]")[0].split())
-
-
-def _append_sections(text: str, sections: str) -> bytes:
-    return aws_files.encode_settings(f"{text.rstrip()}\n\n{sections}".lstrip("\n"))
 
 
 def _replace_file(path: Path, content: bytes) -> None:

@@ -1,38 +1,38 @@
 """``keystead access grant``, ``list`` and ``revoke``: who may do which job with which key."""
 
-import shlex
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import msgspec
 
 from keystead import errors
-from keystead.admin.iam.key_lookup import KeyLookup
-from keystead.admin.iam.principals import lock_identity_store, read_identity_store
-from keystead.client.output_file import create_output_file
-from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
-from keystead.client.streams import read_file
+from keystead.admin.iam.key_facts import fetch_key_facts
+from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, open_lookup
+from keystead.admin.iam.principal_names import format_principal, warn_of_similar_names
+from keystead.admin.iam.principals import (
+    lock_identity_store,
+    read_access_key_usage,
+    read_identity_store,
+    warn_of_keys_in_use,
+)
+from keystead.admin.iam.profiles import explain_profile, issue_profile, write_profile
+from keystead.admin.iam.who_can import format_permissions
+from keystead.core.access.callers import CallerDirectory
+from keystead.core.access.permissions import list_key_access
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import ACCOUNT_JOBS, ALL_KEYS, JOBS_BY_KEY_USAGE
 from keystead.core.identities.principals import AccessKey, Identities, Identity
-from keystead.core.key_text import normalize_key
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.identifiers import is_key_id, parse_arn
-from keystead.output.formatting import create_console, create_table, format_command
-from keystead.primitives.certificates import extract_certificates
+from keystead.output.formatting import create_console, create_table, format_command, format_multiline_cell
 
 
-class AccessOptions(msgspec.Struct, frozen=True, kw_only=True):
+class AccessOptions(LookupOptions, frozen=True, kw_only=True):
     """The options that the commands share."""
 
-    data: Path
     keys: tuple[str, ...]
     jobs: tuple[str, ...] = ()
-    region: str | None
-    ca_bundle: Path | None
 
 
 class AccessReport(msgspec.Struct, frozen=True):
@@ -48,52 +48,44 @@ class AccessReport(msgspec.Struct, frozen=True):
 
 def grant_access(name: str, options: AccessOptions, output: Path | None, *, as_json: bool) -> int:
     """Let a principal do jobs, creating it if needed. A user without an access key also gets a profile."""
+    if output is not None and not (options.keys or options.jobs):
+        return issue_profile(name, options, output, as_json=as_json)
     identities = read_identity_store(options.data).identities
     arn = _expand_principal(identities, name)
-    lookup = KeyLookup(options.data, arn.split(":")[4], options.region, options.ca_bundle)
-    certificates = _read_certificates(lookup.ca_bundle)
-    granted = _choose_jobs(options, lookup)
     existing = _find_or_default(identities, Identity(arn, ""))
+    lookup = KeyLookup(options, existing.account)
+    granted = _choose_jobs(options, lookup)
     if output is None and existing.kind == "user" and not any(key.active for key in existing.keys):
         output = Path(f"{existing.name[2]}.profile")
-    overwrite = output is not None and _is_revoked_profile(output, existing, identities, lookup.endpoint.url)
-    with ExitStack() as files:
-        # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
-        advice = "choose another file with --output"
-        file = output and files.enter_context(create_output_file(output, overwrite=overwrite, advice=advice))
-        if output and certificates:
-            ca_file = create_output_file(_locate_ca_bundle(output), overwrite=True, advice=advice)
-            files.enter_context(ca_file).write(certificates)
-        key = _store_access(options.data, arn, granted, adds_access_key=output is not None)
-        if output and file and key:
-            profile = _build_profile(existing.name[2], lookup, certificates, key)
-            file.write(format_profile_file(profile, _locate_ca_bundle(output)).encode())
+    profile = None
+    if output is None:
+        _store_access(options.data, arn, granted, None)
+    else:
+        if not options.jobs:  # new credentials must not widen the jobs that someone has chosen
+            held = access_jobs.read_access(existing)
+            granted = {resource: held.get(resource, jobs) for resource, jobs in granted.items()}
+        store = partial(_store_access, options.data, arn, granted)
+        profile = write_profile(output, existing, identities, lookup, store)
     if as_json:
         print_json({"principal": arn, "granted": granted, "profile": output and str(output)})
-    print_message(f"granted to {arn}:", *_format_access(granted))
-    if output is not None:
-        _explain_profile(output, existing.name[2], lookup.endpoint.url)
-    elif existing.kind == "user":
-        print_message(
-            "the user's access key stays valid; to write a profile with another access key, add --output FILE"
-        )
-    elif not existing.trust:
-        print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
+    print_message(f"granted to {arn}:", *_format_access(granted, {}))
+    warn_of_similar_names(identities, existing)
+    if output and profile:
+        explain_profile(output, profile)
+    else:
+        _explain_credentials(existing, name)
     return ExitStatus.DONE
 
 
-def _is_revoked_profile(path: Path, user: Identity, identities: Identities, url: str) -> bool:
-    """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
-    try:
-        profile = parse_profile_file(read_file(path).decode()) if path.is_file() else None
-    except (errors.OperatorError, errors.FormatError, UnicodeDecodeError):
-        return False
-    if profile is None or (profile.name, profile.endpoint) != (user.name[2], url):
-        return False
-    return all(key.id != profile.access_key_id for identity in identities for key in identity.keys)
+def _explain_credentials(identity: Identity, name: str) -> None:
+    if identity.kind == "user":
+        issue = format_command("access", "issue", name)
+        print_message(f"the user's access key stays valid; for another one, run: {issue}")
+    elif not identity.trust:
+        print_message("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
 
 
-def _store_access(data: Path, arn: str, granted: access_jobs.Access, *, adds_access_key: bool) -> AccessKey | None:
+def _store_access(data: Path, arn: str, granted: access_jobs.Access, key: AccessKey | None) -> None:
     with lock_identity_store(data, "grant-access") as credentials:
         now = HostClock().now()
         new = Identity(arn, credentials.generate_id(principals.get_unique_id_prefix(arn)), created=now)
@@ -102,19 +94,17 @@ def _store_access(data: Path, arn: str, granted: access_jobs.Access, *, adds_acc
         for resource, jobs in granted.items():
             access.setdefault(resource, []).extend(jobs)
         identities = principals.put_identity(credentials.identities, access_jobs.replace_access(identity, access))
-        key = credentials.generate_access_key("AKIA") if adds_access_key else None
         if key is not None:
             identities = principals.add_access_key(identities, arn, key, now)
         credentials.replace_identities(identities)
-    return key
 
 
 def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> int:
     """Print the jobs of all principals or of one, for all keys or for some."""
     identities = read_identity_store(options.data).identities
     chosen = identities if name is None else (principals.find_identity(identities, name),)
-    lookup = KeyLookup(options.data, chosen[0].account, options.region, options.ca_bundle)
-    wanted = [_resolve_key(key, lookup, chosen[0].account) for key in options.keys]
+    lookup = KeyLookup(options, chosen[0].account)
+    wanted = [_resolve_key(key, lookup) for key in options.keys]
     rows = [
         (identity.arn, resource, jobs)
         for identity in chosen
@@ -126,11 +116,7 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
     if as_json:
         print_json(reports)
     elif reports:
-        table = create_table("principal", "key", "may")
-        for report in reports:
-            principal = report.principal.removeprefix(f"arn:aws:iam::{identities[0].account}:")
-            table.add_row(principal, report.name or _format_resource(report.key), ", ".join(report.jobs))
-        create_console().print(table)
+        _print_table(reports, identities, options.data)
     else:
         print_message("keystead access has granted nothing that matches")
     others = [
@@ -138,19 +124,39 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
     ]
     print_message(
         "not listed: the root user, and what key policies and grants allow",
+        f"for everyone who can use a key, run: {_format_who_command(wanted)}",
         *(f"{arn} has other policies; see {format_command('principal', 'show')}" for arn in others),
     )
     return ExitStatus.DONE
+
+
+def _print_table(reports: list[AccessReport], identities: Identities, data: Path) -> None:
+    usage = read_access_key_usage(data)
+    unlisted_keys = {identity.arn: identity.keys for identity in identities}
+    table = create_table("principal", "key", "may", "access keys")
+    for report in reports:
+        table.add_row(
+            format_principal(report.principal, identities[0].account),
+            report.name or _format_resource(report.key, {}),
+            ", ".join(report.jobs),
+            format_multiline_cell(map(usage.describe, unlisted_keys.pop(report.principal, ()))),
+        )
+    create_console().print(table)
+
+
+def _format_who_command(keys: list[str]) -> str:
+    return format_command("access", "who", keys[0] if keys else "KEY")
 
 
 def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
     """Take some jobs away from a principal. Without keys and jobs, take all of them and delete its access keys."""
     identities = read_identity_store(options.data).identities
     identity = principals.find_identity(identities, _expand_principal(identities, name))
-    lookup = KeyLookup(options.data, identity.account, options.region, options.ca_bundle)
-    wanted = [_resolve_key(key, lookup, identity.account) for key in options.keys]
+    lookup = KeyLookup(options, identity.account)
+    wanted = [_resolve_key(key, lookup) for key in options.keys]
     for key in set(wanted) - access_jobs.read_access(identity).keys():
         lookup.describe(key)  # a mistyped ID must not pass for access that is already revoked
+    usage = read_access_key_usage(options.data)
     with lock_identity_store(options.data, "revoke-access") as credentials:
         identity = principals.find_identity(credentials.identities, identity.arn)
         revoked, remaining = _split_access(access_jobs.read_access(identity), wanted, options.jobs)
@@ -161,8 +167,9 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
         credentials.replace_identities(identities)
     if as_json:
         print_json({"principal": identity.arn, "revoked": revoked, "deleted_access_keys": deleted})
+    names = lookup.fetch_names()
     if revoked or deleted:
-        lines = (*_format_access(revoked), *(f"access key {key}" for key in deleted))
+        lines = (*_format_access(revoked, names), *(f"access key {key}" for key in deleted))
         print_message(f"revoked from {identity.arn}:", *lines)
     matched = {*revoked, *(job for jobs in revoked.values() for job in jobs)}
     unmatched = [option for option in (*wanted, *options.jobs) if option not in matched]
@@ -171,11 +178,39 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
             f"keystead access had granted {identity.arn} nothing for {', '.join(unmatched) or 'any key'}",
             f"see {format_command('access', 'list', name, data=options.data)}",
         )
+    warn_of_keys_in_use(usage, identity.keys if deleted else ())
+    warn_of_similar_names(identities, identity)
+    print_message("these jobs remain:" if remaining else "no jobs remain", *_format_access(remaining, names))
     if "admin" in remaining.get(ALL_KEYS, ()):
         print_message("warning: the job admin still lets it use all keys")
     if others := access_jobs.list_other_policies(identity):
         print_message(f"warning: these policies remain, and may still allow access: {', '.join(others)}")
+    _print_remaining_access(identity, sorted({*wanted, *revoked} - {ALL_KEYS}), options, names)
     return ExitStatus.DONE
+
+
+def _print_remaining_access(
+    identity: Identity, keys: list[str], options: AccessOptions, names: Mapping[str, str]
+) -> None:
+    """Say what all policies and grants still allow on these keys. A failure must not look like a failed revocation."""
+    stored = read_identity_store(options.data)
+    directory = CallerDirectory(stored, HostClock().now())
+    for arn in keys:
+        try:
+            key = fetch_key_facts(open_lookup(options, stored.identities, arn), arn)
+        except errors.OperatorError as error:
+            print_message(f"the remaining access to {arn} was not checked: {error.problem}")
+            continue
+        for access in list_key_access(key, directory, only=identity.arn):
+            name = format_principal(access.principal, identity.account)
+            print_message(
+                f"{name} still has access to {_format_resource(arn, names)}:", *format_permissions(access, key)
+            )
+        if key.unread:
+            print_message(f"more access to {arn} may remain", *(f"could not read {part}" for part in key.unread))
+        if key.metadata is None:  # every further key would wait for the same timeout
+            break
+    print_message(f"the policies and grants of other keys were not checked; see {_format_who_command([])}")
 
 
 def _split_access(
@@ -227,12 +262,13 @@ def _choose_jobs(options: AccessOptions, lookup: KeyLookup) -> dict[str, list[st
 
 def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[str, list[str]]:
     try:
-        arn, usage = lookup.describe(key)
+        metadata = lookup.describe(key)
     except errors.UnreachableError:
-        if not (jobs and _is_key_arn(key)):
+        if not (jobs and lookup.build_arn(key) == key):
             raise
         print_message(f"warning: {lookup.endpoint.url} cannot be reached from here, so {key} was not checked")
         return key, jobs
+    arn, usage = metadata["Arn"], metadata["KeyUsage"]
     suitable = [job for job in JOBS_BY_KEY_USAGE.get(usage, ()) if not jobs or job in jobs]
     if not suitable:
         raise errors.UsageError(
@@ -242,58 +278,16 @@ def _choose_jobs_for_key(key: str, jobs: list[str], lookup: KeyLookup) -> tuple[
     return arn, suitable
 
 
-def _resolve_key(key: str, lookup: KeyLookup, account: str) -> str:
+def _resolve_key(key: str, lookup: KeyLookup) -> str:
     """Return a key's ARN. An ID or ARN needs no request, so that access to a deleted key can be revoked too."""
-    if is_key_id(key):
-        return f"arn:aws:kms:{lookup.region}:{account}:key/{key}"
-    return key if _is_key_arn(key) else lookup.describe(key)[0]
+    return lookup.build_arn(key) or lookup.describe(key)["Arn"]
 
 
-def _is_key_arn(key: str) -> bool:
-    return parse_arn(key) is not None and "*" not in key and is_key_id(key.partition(":key/")[2])
+def _format_access(access: access_jobs.Access, names: Mapping[str, str]) -> Iterable[str]:
+    return (f"{', '.join(jobs)}: {_format_resource(resource, names)}" for resource, jobs in access.items())
 
 
-def _read_certificates(ca_bundle: str) -> bytes:
-    """Return only the certificates of a PEM file, so that a private key in it never reaches a profile."""
-    if not ca_bundle:
-        return b""
-    try:
-        return extract_certificates(normalize_key(read_file(Path(ca_bundle)), "CERTIFICATE"))
-    except errors.FormatError:
-        raise errors.ForbiddenError(f"{ca_bundle} has no certificate", "name a PEM file with --ca-bundle") from None
-
-
-def _locate_ca_bundle(profile: Path) -> Path:
-    return Path(f"{profile.absolute()}.ca.pem")
-
-
-def _build_profile(name: str, lookup: KeyLookup, certificates: bytes, key: AccessKey) -> Profile:
-    endpoint = lookup.endpoint
-    services = {"sts": endpoint.identity, "iam": endpoint.identity, "s3": endpoint.storage}
-    return Profile(
-        name=name,
-        region=lookup.region,
-        endpoint=endpoint.url,
-        services={service: url for service, url in services.items() if url},
-        certificates=certificates,
-        access_key_id=key.id,
-        secret_access_key=key.secret.decode(),
-    )
-
-
-def _explain_profile(path: Path, name: str, url: str) -> None:
-    print_message(
-        f"wrote {path}, which contains a secret access key: pass it on privately",
-        f"for an application: export AWS_CONFIG_FILE={shlex.quote(str(path.absolute()))} AWS_PROFILE={name}",
-        f"on another computer: {format_command('access', 'import', path.name)}",
-    )
-    if urlsplit(url).hostname in {"localhost", "127.0.0.1", "::1"}:
-        print_message(f"{url} can be reached only from this host; for other computers, see docs/how-to/tls.md")
-
-
-def _format_access(access: access_jobs.Access) -> Iterable[str]:
-    return (f"{', '.join(jobs)}: {_format_resource(resource)}" for resource, jobs in access.items())
-
-
-def _format_resource(resource: str) -> str:
+def _format_resource(resource: str, names: Mapping[str, str]) -> str:
+    if name := names.get(resource.rpartition("/")[2]):
+        return f"{name} ({resource})"
     return "all keys" if resource == ALL_KEYS else resource

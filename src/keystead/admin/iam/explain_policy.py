@@ -1,34 +1,48 @@
 """``keystead policy explain``: evaluates a hypothetical request, and shows why it is allowed or denied."""
 
 import re
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
+from keystead.admin.iam.key_facts import GrantListEntry, fetch_key_facts
+from keystead.admin.iam.key_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.principals import (
     describe_json_error,
     parse_pairs,
-    read_identities_with_managed_policies,
+    read_identity_store,
     read_policy,
     read_text,
 )
+from keystead.admin.iam.who_can import warn_of_unread_parts
 from keystead.admin.key_names import resolve_key_arn
-from keystead.core.identities import session as sessions
-from keystead.core.identities.caller import build_caller_principal, list_attached_policies
-from keystead.core.identities.principals import AccessKey, Identities, Identity, find_identity, index_account_policies
+from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
+from keystead.core.access import prediction
+from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy
+from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.identities.principals import Identities, Identity, find_identity
+from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.policy import compiled, condition_keys, document, explanation, request
-from keystead.core.policy.grants import ContextConstraint, Grant
-from keystead.core.policy.principals import Principal, build_principal, parse_grant_principal
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, ServiceError, UsageError
+from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
+from keystead.core.policy.grants import Grant
+from keystead.core.policy.principals import build_principal
+from keystead.core.policy.signers import CONDITION_KEY_FOR_REQUEST_SIGNER
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.advice import format_command
+from keystead.host.endpoint import read_endpoint_file
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import parse_arn
 
 ALLOWED_VERDICT: Final = "allowed"
+_UNDECIDED_VERDICT: Final = "undecided"
 ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
+_PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
+_ACTIONS_WITHOUT_KEY: Final = ACTIONS_EXEMPT_FROM_KEY_POLICIES | {
+    *("keystead:DescribeDomain", "keystead:LookupEvents", "keystead:SearchKeys")
+}
 _SESSION_PATTERN: Final = re.compile(
     r"(arn:aws:sts::(?P<account>[0-9]+):assumed-role/|(?!user/|role/))(?P<role>[^/:]+)/(?P<name>[^/]+)"
 )
@@ -38,7 +52,8 @@ _SESSION_PATTERN: Final = re.compile(
 class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     """A request to explain, and the policies and grants that apply."""
 
-    policy: Path
+    policy: Path | None
+    """None to use the policy that the key has."""
     principal: str
     role: str | None
     data: Path | None
@@ -46,29 +61,16 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     must_be_registered: bool
     """Whether an unknown principal is an error. Otherwise only the policies named in the options apply to it."""
     action: str
-    key: str
+    key: str | None
+    region: str | None
+    ca_bundle: Path | None
+    read_as: str | None
     grants: Path | None
     identity_policies: tuple[Path, ...]
     account_policies: tuple[Path, ...]
     conditions: tuple[str, ...]
     encryption_context: tuple[str, ...]
     as_json: bool
-
-
-class GrantConstraints(msgspec.Struct, frozen=True, rename="pascal"):
-    """Constraints in the output of ListGrants."""
-
-    encryption_context_equals: dict[str, str] | None = None
-    encryption_context_subset: dict[str, str] | None = None
-
-
-class GrantListEntry(msgspec.Struct, frozen=True, rename="pascal"):
-    """A grant in the output of ListGrants."""
-
-    grant_id: str
-    grantee_principal: str
-    operations: frozenset[str]
-    constraints: GrantConstraints | None = None
 
 
 class ListGrantsResponse(msgspec.Struct, frozen=True, rename="pascal"):
@@ -84,37 +86,122 @@ class AuthorizationReport(msgspec.Struct, frozen=True):
     verdict: str
     reasons: list[str]
     """One line for each statement and grant."""
+    depends_on: list[str]
+    """What is unknown, and could change the verdict."""
 
 
 def explain_request(options: ExplainOptions) -> int:
-    """Print a line for each statement and grant, then the verdict; return DONE if the request is allowed, else REFUSED.
+    """Print a line for each statement and grant, then the verdict, and return the exit status.
 
     Raises OperatorError for a file that cannot be read, or a malformed policy, principal or key.
     """
+    if options.policy is None:
+        options = replace(options, action=_resolve_action(options))
     caller = _resolve_caller(options)
-    policy = compiled.compile_policy(read_policy(options.policy, document.PolicyKind.KEY)[1])
-    policy_files = (
-        (document.PolicyKind.IDENTITY, options.identity_policies),
-        (document.PolicyKind.ACCOUNT, options.account_policies),
-    )
-    attached = [compiled.compile_policy(read_policy(path, kind)[1]) for kind, paths in policy_files for path in paths]
-    lines = explanation.explain_decision(
-        _build_evaluation_request(options, caller), policy, (*caller.policies, *attached), _read_grants(options.grants)
-    )
-    verdict = AuthorizationReport(lines[-1] == ALLOWED_VERDICT, lines[-1], list(lines[:-1]))
+    key = _load_key(options, caller)
+    report = _build_report(options, caller, key)
     if options.as_json:
-        print_json(verdict)
+        print_json(report)
     else:
-        print_lines(*lines)
-    return ExitStatus.DONE if verdict.allowed else ExitStatus.REFUSED
+        print_lines(*report.reasons, report.verdict)
+    warn_of_unread_parts(key)
+    if report.depends_on:
+        print_message(
+            "the verdict depends on:", *report.depends_on, "specify missing values with --condition NAME=VALUE"
+        )
+    if report.verdict == _UNDECIDED_VERDICT:
+        return ExitStatus.WAITING
+    return ExitStatus.DONE if report.allowed else ExitStatus.REFUSED
 
 
-class Caller(msgspec.Struct, frozen=True):
-    """The principal of the request, with its policies and condition values."""
+def _build_report(options: ExplainOptions, caller: Caller, key: KeyFacts) -> AuthorizationReport:
+    is_live, has_key = options.policy is None, _has_key(options)
+    values = _collect_conditions(options, caller, key)
+    asked = request.EvaluationRequest(
+        principal=caller.principal,
+        action=options.action,
+        resource=key.arn if has_key else "*",
+        resource_account=key.account,
+        context=values,
+        encryption_context=parse_pairs(options.encryption_context),
+    )
+    name = "key policy" if key.policy else "assumed default key policy"
+    key_policy = NamedPolicy(name, document.PolicyKind.KEY, key.assumed_policy)
+    attached, grants = (*caller.policies, *_read_attached_policies(options)), key.grants or ()
+    names = {
+        compiled.compile_policy(document.parse_policy(policy.text, policy.kind)): policy.name
+        for policy in (key_policy, *attached)
+    }
+    on_key, *on_caller = names
+    *reasons, verdict = explanation.explain_decision(
+        asked, on_key if has_key else None, tuple(on_caller), grants, names if is_live else None
+    )
+    known = prediction.OPTIONAL_CONDITION_KEYS.union(values)
+    unknown = prediction.list_open_questions(asked, known, key_policy, attached, grants)
+    if is_live and has_key:
+        if key.policy is None or (key.grants is None and verdict != ALLOWED_VERDICT):
+            unknown.append("the parts of the key that could not be read")
+        if (unknown or verdict == ALLOWED_VERDICT) and (rejection := prediction.find_rejection(key, asked)):
+            verdict, unknown = f"denied because {rejection}", []
+        if options.action.endswith("Alias") and verdict == ALLOWED_VERDICT and caller.principal.direct:
+            unknown.append("the same permission on the alias, which identity policies must give")
+    if is_live and unknown:
+        verdict = _UNDECIDED_VERDICT
+    return AuthorizationReport(verdict == ALLOWED_VERDICT, verdict, reasons, unknown)
 
-    principal: Principal
-    policies: tuple[compiled.CompiledPolicy, ...] = ()
-    context: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+def _has_key(options: ExplainOptions) -> bool:
+    return options.policy is not None or options.action not in _ACTIONS_WITHOUT_KEY
+
+
+def _resolve_action(options: ExplainOptions) -> str:
+    """Return the action as the service spells it, because grants compare it exactly; raises UsageError."""
+    for action in (*OPERATIONS_BY_ACTION, *_ACTIONS_WITHOUT_KEY):
+        if options.action.lower() not in {action.lower(), action.lower().partition(":")[2]}:
+            continue
+        if action in OPERATIONS_BY_ACTION and not options.key:
+            raise UsageError(f"{action} needs a key", "add --key NAME, or name a file with a key policy")
+        return action
+    raise UsageError(
+        f"cannot explain the action {options.action}",
+        "name one that policies decide, such as kms:Decrypt, kms:ReEncryptFrom or kms:CreateKey",
+    )
+
+
+def _load_key(options: ExplainOptions, caller: Caller) -> KeyFacts:
+    """Return the key as the service has it, with the policy and the grants that the options put in their place."""
+    if options.data is not None and not _has_key(options):
+        region = options.region or read_endpoint_file(options.data).region
+        return KeyFacts(arn=f"arn:aws:kms:{region}:{caller.principal.account}:key/*")
+    policy = options.policy and read_policy(options.policy, document.PolicyKind.KEY)[0]
+    if options.data is None or options.key is None:
+        key = KeyFacts(arn=_PLACEHOLDER_KEY_ARN if options.key is None else options.key)
+    else:
+        key = _fetch_key(options, options.data, options.key)
+    if parse_arn(key.arn) is None:
+        raise UsageError(f"{options.key} is not the ARN of a key", "to look up a name or an ID, add --data")
+    grants = key.grants if options.grants is None else _read_grants(options.grants)
+    return replace(key, policy=policy or key.policy, grants=grants)
+
+
+def _fetch_key(options: ExplainOptions, data: Path, name: str) -> KeyFacts:
+    reach = LookupOptions(data=data, region=options.region, ca_bundle=options.ca_bundle, read_as=options.read_as)
+    try:
+        return fetch_key_facts(open_lookup(reach, read_identity_store(data).identities, name), name)
+    except OperatorError as error:
+        if options.policy is None or options.region or options.read_as:
+            raise
+        arn = resolve_key_arn(data, name)
+        print_message(f"evaluating without the key's tags, aliases and stored grants: {error.problem}")
+        return KeyFacts(arn=arn)
+
+
+def _read_attached_policies(options: ExplainOptions) -> list[NamedPolicy]:
+    files = {
+        document.PolicyKind.IDENTITY: options.identity_policies,
+        document.PolicyKind.ACCOUNT: options.account_policies,
+    }
+    return [NamedPolicy(str(path), kind, read_policy(path, kind)[0]) for kind, paths in files.items() for path in paths]
 
 
 def _resolve_caller(options: ExplainOptions) -> Caller:
@@ -141,26 +228,11 @@ def _build_caller_from_arn(options: ExplainOptions) -> Caller:
 
 def _load_registered_caller(data: Path, name: str, role: str | None) -> Caller:
     """Return a principal from the identity store. A role is represented by a session that starts now."""
-    identities, now = read_identities_with_managed_policies(data), HostClock().now()
-    identity, session_name = _find_identity_and_session_name(identities, name)
+    stored = read_identity_store(data)
+    identity, session_name = _find_identity_and_session_name(stored.identities, name)
     if role is not None and identity.name[1:] != ("role", role.rpartition("/")[2]):
         print_message(f"warning: --role has no effect, because {name} is not a session of {role}")
-    session = sessions.StsSession(
-        key=AccessKey("", b""),
-        arn=identity.arn,
-        unique_id=identity.unique_id,
-        name=session_name,
-        issued=now,
-        expires=now,
-    )
-    role_session = session if identity.kind == "role" else None
-    attached = sessions.collect_caller_id_and_policies(identity, role_session)
-    policies = list_attached_policies(attached, index_account_policies(identities).get(identity.account, ()))
-    return Caller(
-        build_caller_principal(sessions.format_principal_arn(identity, role_session), attached),
-        tuple(compiled.compile_policy(document.parse_policy(text, kind)) for kind, text in policies),
-        sessions.build_credential_conditions(identity, role_session),
-    )
+    return CallerDirectory(stored, HostClock().now()).build_caller(identity, session_name)
 
 
 def _find_identity_and_session_name(identities: Identities, name: str) -> tuple[Identity, str]:
@@ -176,49 +248,48 @@ def _find_identity_and_session_name(identities: Identities, name: str) -> tuple[
     )
 
 
-def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:
-    key = options.key if options.data is None else resolve_key_arn(options.data, options.key)
-    arn = parse_arn(key)
-    if arn is None:
-        raise UsageError(f"{options.key} is not the ARN of a key", "to look up a name or an ID, add --data")
-    context = parse_pairs(options.encryption_context)
+def _collect_conditions(
+    options: ExplainOptions, caller: Caller, key: KeyFacts
+) -> dict[str, condition_keys.ConditionValue]:
     values: dict[str, condition_keys.ConditionValue] = {**caller.context}
-    values |= condition_keys.group_by_condition_key("", parse_pairs(options.conditions).items())
-    if context:
+    if options.policy is None or key.metadata is not None:
+        values |= _predict_conditions(options, caller, key)
+    given = condition_keys.group_by_condition_key("", parse_pairs(options.conditions).items())
+    values |= given
+    if context := parse_pairs(options.encryption_context):
         values["kms:encryptioncontextkeys"] = tuple(context)
         values |= condition_keys.group_by_condition_key(ENCRYPTION_CONTEXT_PREFIX, context.items())
-    values |= dict(request.get_principal_conditions(caller.principal))
-    return request.EvaluationRequest(
-        principal=caller.principal,
-        action=options.action,
-        resource=key,
-        resource_account=arn.account,
-        context=values,
-        encryption_context=context,
-    )
+    values |= request.get_principal_conditions(caller.principal)
+    if options.policy is None and "kms:viaservice" in given:
+        values["aws:viaawsservice"] = "true"
+    return values
 
 
-def _read_grants(path: Path | None) -> tuple[Grant, ...]:
-    if path is None:
-        return ()
+def _predict_conditions(
+    options: ExplainOptions, caller: Caller, key: KeyFacts
+) -> dict[str, condition_keys.ConditionValue]:
+    """Return the condition values of a request that is sent now, and names the key as the options do."""
+    values = {**key.build_conditions(), **request.get_time_conditions(HostClock().now())}
+    operation = OPERATIONS_BY_ACTION.get(options.action)
+    is_use = operation is not None and operation.effect == "use"
+    if is_use and values.get("kms:keyspec") == SYMMETRIC_DEFAULT:
+        values["kms:encryptionalgorithm"] = SYMMETRIC_DEFAULT
+    name = expand_key_name(options.key or "").split(":", 5)[-1]
+    if name.startswith(ALIAS_PREFIX) and (is_use or options.action in {"kms:DescribeKey", "kms:GetPublicKey"}):
+        values["kms:requestalias"] = name
+    for signer in caller.signers:
+        if signer in key.assumed_policy:
+            values[CONDITION_KEY_FOR_REQUEST_SIGNER] = signer
+    return values
+
+
+def _read_grants(path: Path) -> tuple[Grant, ...]:
     text = read_text(path)
     try:
         listed = msgspec.json.decode(text, type=ListGrantsResponse)
-        return tuple(_parse_list_grants_entry(grant) for grant in listed.grants)
+        return tuple(grant.to_grant() for grant in listed.grants)
     except (msgspec.DecodeError, ServiceError):
         where = describe_json_error(text)
         raise ForbiddenError(
             f"{path} does not contain grants{where and ': '}{where}", "create it with aws kms list-grants --output json"
         ) from None
-
-
-def _parse_list_grants_entry(listed: GrantListEntry) -> Grant:
-    parse_grant_principal(listed.grantee_principal)
-    constraint = None
-    if listed.constraints is not None and listed.constraints.encryption_context_equals is not None:
-        constraint = ContextConstraint("Equals", listed.constraints.encryption_context_equals)
-    elif listed.constraints is not None and listed.constraints.encryption_context_subset is not None:
-        constraint = ContextConstraint("Subset", listed.constraints.encryption_context_subset)
-    return Grant(
-        id=listed.grant_id, grantee=listed.grantee_principal, operations=listed.operations, constraint=constraint
-    )

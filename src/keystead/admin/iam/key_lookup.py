@@ -6,35 +6,61 @@ The database is not asked, because only a security module can vouch for the key 
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
+from typing import Any
+
+import msgspec
 
 from keystead import errors
 from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, issue_session
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.client.kms_client import KmsClient, build_credentials
+from keystead.core.identities.principals import Identities, find_identity
 from keystead.core.identities.session import MIN_SESSION_SECONDS
 from keystead.host.advice import format_command
 from keystead.host.endpoint import read_endpoint_file
+from keystead.identifiers import is_key_id, parse_arn, root_arn
+
+
+class LookupOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """How a command on the host reaches the keys."""
+
+    data: Path
+    region: str | None
+    ca_bundle: Path | None
+    read_as: str | None = None
+    """The user or role that reads keys instead of the root user."""
 
 
 class KeyLookup:
     """The keys of one account and region. The session is created when it is first needed."""
 
-    def __init__(self, data: Path, account: str, region: str | None, ca_bundle: Path | None) -> None:
-        self._data = data
+    def __init__(self, options: LookupOptions, account: str) -> None:
+        """``options.read_as`` must be an ARN, if it is set."""
+        self._data = options.data
         self._account = account
-        self.endpoint = read_endpoint_file(data)
-        self.region = region or self.endpoint.region
-        self.ca_bundle = str(ca_bundle or self.endpoint.ca_bundle)
+        self._reader = options.read_as
+        self.endpoint = read_endpoint_file(options.data)
+        self.region = options.region or self.endpoint.region
+        self.ca_bundle = str(options.ca_bundle or self.endpoint.ca_bundle)
 
     @cached_property
-    def _client(self) -> KmsClient:
+    def client(self) -> KmsClient:
+        """The client of the principal that reads keys."""
+        return self._connect(self._reader) if self._reader else self.root_client
+
+    @cached_property
+    def root_client(self) -> KmsClient:
+        """The client of the account's root user; raises NotFoundError if there is none."""
+        return self._connect(root_arn(self._account))
+
+    def _connect(self, principal: str) -> KmsClient:
         options = TemporaryCredentialsOptions(
-            name="",
+            name="keystead-access" if ":role/" in principal else "",
             seconds=MIN_SESSION_SECONDS,
             second_factor=False,
             attachments=PrincipalAttachments(policies=(), tags=()),
         )
-        session, token = issue_session(self._data, f"arn:aws:iam::{self._account}:root", options)
+        session, token = issue_session(self._data, principal, options)
         return KmsClient(
             self.endpoint.url,
             self.region,
@@ -44,10 +70,17 @@ class KeyLookup:
             user_agent="keystead-access",
         )
 
-    def describe(self, key: str) -> tuple[str, str]:
-        """Return the ARN and the usage of a key; raises OperatorError."""
+    def build_arn(self, key: str) -> str | None:
+        """Return the ARN for a key's ID or ARN, without a request; None for a name."""
+        if is_key_id(key):
+            return f"arn:aws:kms:{self.region}:{self._account}:key/{key}"
+        is_arn = parse_arn(key) is not None and "*" not in key and is_key_id(key.partition(":key/")[2])
+        return key if is_arn else None
+
+    def describe(self, key: str) -> dict[str, Any]:
+        """Return the metadata of a key; raises OperatorError."""
         try:
-            metadata = self._client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
+            metadata: dict[str, Any] = self.client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
         except errors.UnreachableError as error:
             raise errors.UnreachableError(
                 f"cannot look up the key {key}: {error.problem}",
@@ -64,11 +97,26 @@ class KeyLookup:
                 f"cannot look up the key {key}: {error}",
                 "check --region; if the key policy does not allow the account, name the principal in the key policy",
             ) from None
-        return metadata["Arn"], metadata["KeyUsage"]
+        return metadata
 
     def fetch_names(self) -> dict[str, str]:
         """Return one name for each key ID; none if the service cannot tell."""
         with suppress(errors.OperatorError, errors.ServiceError):
-            aliases = self._client.list_all("ListAliases", "Aliases")
+            aliases = self.client.list_all("ListAliases", "Aliases")
             return {alias.get("TargetKeyId", ""): alias["AliasName"].removeprefix(ALIAS_PREFIX) for alias in aliases}
         return {}
+
+
+def open_lookup(options: LookupOptions, identities: Identities, key: str) -> KeyLookup:
+    """Return a lookup in the account and region of a key; raises OperatorError."""
+    arn = parse_arn(key)
+    reader = find_identity(identities, options.read_as) if options.read_as else identities[0]
+    if options.read_as:
+        options = msgspec.structs.replace(options, read_as=reader.arn)
+    if arn is None:
+        return KeyLookup(options, reader.account)
+    if options.read_as and reader.account != arn.account:
+        raise errors.UsageError(
+            f"{reader.arn} cannot read the policy of {key}", f"name a principal of account {arn.account} with --read-as"
+        )
+    return KeyLookup(msgspec.structs.replace(options, region=arn.region), arn.account)

@@ -8,15 +8,17 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
+from keystead.admin.iam.access_key_usage import AccessKeyReport, AccessKeyUsage
 from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
+from keystead.core.identities.last_used import LastUses, decode_last_used_times
 from keystead.core.identities.managed_policies import resolve_all_managed_policies
 from keystead.core.identities.revocations import revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession, check_session, describe_session, format_iso_time
@@ -43,6 +45,7 @@ from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication import last_use_store
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore
@@ -153,13 +156,17 @@ class IdentityReport(msgspec.Struct, frozen=True):
     inactive_access_keys: list[str]
     signers: dict[str, str]
     """For each access key whose secret only its owner has, the value of ``keystead:SignedWith`` for key policies."""
+    access_key_usage: list[AccessKeyReport] | UnsetType = UNSET
+    """Only in the output of ``list`` and ``show``."""
 
 
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Remove a user or role from the identity store."""
+    usage = read_access_key_usage(data)
     with lock_identity_store(data, "remove") as credentials:
         removed = principals.find_identity(credentials.identities, name)
         credentials.replace_identities(principals.remove_identity(credentials.identities, name))
+        warn_of_keys_in_use(usage, removed.keys)
         return print_identity(removed, as_json=as_json)
 
 
@@ -208,7 +215,9 @@ def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool
 
 def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     """Delete an access key."""
+    usage = read_access_key_usage(data)
     with lock_identity_store(data, "revoke") as credentials:
+        deleted = [key for identity in credentials.identities for key in identity.keys if key.id == access_key_id]
         remaining = principals.remove_access_key(credentials.identities, access_key_id)
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
@@ -218,6 +227,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
                 f"{format_command('principal', 'key', 'root')}",
             )
         credentials.replace_identities(remaining)
+    warn_of_keys_in_use(usage, deleted)
     if as_json:
         print_json({"revoked": access_key_id})
     return ExitStatus.DONE
@@ -255,16 +265,18 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
 def list_principals(data: Path, *, as_json: bool) -> int:
     """Print all principals."""
     identities = read_identity_store(data).identities
+    usage = read_access_key_usage(data)
     if as_json:
-        print_json([_build_report(identity) for identity in identities])
+        print_json([_build_report(identity, usage) for identity in identities])
         return ExitStatus.DONE
     table = create_table("principal", "access keys", "tags", "policies", "default key")
     for identity in identities:
-        keys = format_multiline_cell(key.id if key.active else f"{key.id} (inactive)" for key in identity.keys)
+        keys = format_multiline_cell(usage.describe(key) for key in identity.keys)
         tags = format_multiline_cell(f"{key}={value}" for key, value in identity.tags.items())
         count = len(identity.policies) + len(identity.managed)
         bounded = " in a boundary" if identity.boundary else ""
-        table.add_row(identity.arn, keys, tags, f"{count or ''}{bounded}", identity.default_key)
+        name = identity.arn.removeprefix(f"arn:aws:iam::{identities[0].account}:")  # as other commands accept it
+        table.add_row(name, keys, tags, f"{count or ''}{bounded}", identity.default_key)
     create_console().print(table)
     return ExitStatus.DONE
 
@@ -272,7 +284,8 @@ def list_principals(data: Path, *, as_json: bool) -> int:
 def show_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Print everything about one principal except its secrets."""
     identity = principals.find_identity(read_identity_store(data).identities, name)
-    report = _build_report(identity)
+    usage = read_access_key_usage(data)
+    report = _build_report(identity, usage)
     if as_json:
         print_json(report)
         return ExitStatus.DONE
@@ -282,7 +295,7 @@ def show_principal(data: Path, name: str, *, as_json: bool) -> int:
             "unique ID": [report.unique_id],
             "description": [report.description],
             "created": [report.created],
-            "access keys": [key.id if key.active else f"{key.id} (inactive)" for key in identity.keys],
+            "access keys": [usage.describe(key) for key in identity.keys],
             "tags": [f"{key}={value}" for key, value in report.tags.items()],
             "default key": [report.default_key],
             **{f"policy {title}": _indent_policy(text) for title, text in identity.inline_policies.items()},
@@ -361,10 +374,23 @@ def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     return _open_identity_store(system.HostDisk(directory)).keys_and_settings.trail
 
 
-def read_identities_with_managed_policies(data: Path) -> principals.Identities:
-    """Return a data directory's identities with their managed policies resolved; raises OperatorError."""
-    stored = read_identity_store(data)
-    return resolve_all_managed_policies(stored.identities, stored.policies)
+def read_access_key_usage(data: Path) -> AccessKeyUsage:
+    """Return the last uses that this host knows, which include those on other hosts; raises OperatorError."""
+    directory = data / service_names.AUTHENTICATION_SERVICE / last_use_store.DIRECTORY_NAME
+    uses: LastUses = {}
+    with open_store_directory(data):
+        try:
+            if content := system.HostDisk(directory).read(last_use_store.FILE_NAME):
+                uses = decode_last_used_times(content)
+        except (OSError, errors.OperatorError, errors.FormatError) as error:  # must not prevent a revocation
+            print_message(f"warning: cannot read when access keys were last used: {error}")
+    return AccessKeyUsage(uses, system.HostClock().now())
+
+
+def warn_of_keys_in_use(usage: AccessKeyUsage, deleted: Iterable[principals.LongTermKey]) -> None:
+    """Warn of deleted access keys that clients have used recently."""
+    for warning in usage.list_warnings(deleted):
+        print_message(warning, "clients that still have it now fail")
 
 
 @contextmanager
@@ -481,7 +507,7 @@ def print_identity(identity: principals.Identity, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _build_report(identity: principals.Identity) -> IdentityReport:
+def _build_report(identity: principals.Identity, usage: AccessKeyUsage | None = None) -> IdentityReport:
     return IdentityReport(
         arn=identity.arn,
         unique_id=identity.unique_id,
@@ -498,6 +524,7 @@ def _build_report(identity: principals.Identity) -> IdentityReport:
         managed_policies=list(identity.managed),
         inactive_access_keys=[key.id for key in identity.keys if not key.active],
         signers={key.id: sha256(key.public).hex() for key in identity.keys if key.public},
+        access_key_usage=UNSET if usage is None else [usage.build_report(key) for key in identity.keys],
     )
 
 

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.admin.iam.principal_names import warn_of_similar_names
 from keystead.admin.iam.principals import (
     PrincipalAttachments,
     find_trust_problems,
@@ -87,6 +88,7 @@ def put_principal(
             if not must_ask or set(removed) <= set(accepted):
                 credentials.replace_identities(changed)
                 _print_removals(arn, [line for line in removed if line not in accepted])
+                warn_of_similar_names(identities, after)
                 return print_identity(principals.find_identity(changed, arn), as_json=as_json)
         # The lock is released while the user answers, so the next iteration checks again that nothing else would be
         # removed.

@@ -4,7 +4,7 @@ The sentences appear in the output of ``keystead policy explain --json``, so pro
 """
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from keystead.core.policy.budget import PolicyEvaluationBudget
@@ -28,22 +28,30 @@ def explain_decision(
     key_policy: CompiledPolicy | None,
     identity: AttachedPolicies,
     grants: tuple[Grant, ...] = (),
+    names: Mapping[CompiledPolicy, str] | None = None,
 ) -> tuple[str, ...]:
     """Return one line for each statement and grant, followed by a line with the decision.
+
+    A policy is called by its entry in ``names``, or else by its kind.
 
     Text from policies is quoted as ASCII JSON, so that a policy cannot send control sequences to the terminal.
     """
     decision = evaluate(request, key_policy, identity, grants)
-    return (*_explain_policies_and_grants(request, key_policy, identity, grants), _format_decision(decision, request))
+    reasons = _explain_policies_and_grants(request, key_policy, identity, grants, names or {})
+    return (*reasons, _format_decision(decision, request))
 
 
 def _explain_policies_and_grants(
-    request: EvaluationRequest, key_policy: CompiledPolicy | None, identity: AttachedPolicies, grants: tuple[Grant, ...]
+    request: EvaluationRequest,
+    key_policy: CompiledPolicy | None,
+    identity: AttachedPolicies,
+    grants: tuple[Grant, ...],
+    names: Mapping[CompiledPolicy, str],
 ) -> Iterator[str]:
     if request.action in ACTIONS_EXEMPT_FROM_KEY_POLICIES:
         yield f"key policies do not apply to {request.action}"
     elif key_policy is not None:
-        yield from _explain_policy(request, key_policy)
+        yield from _explain_policy(request, key_policy, names.get(key_policy))
         for grant in grants:
             yield f"grant {json.dumps(grant.id)}: {_explain_grant(request, grant)}"
     if request.action == DESCRIBE_DOMAIN_ACTION:
@@ -51,14 +59,14 @@ def _explain_policies_and_grants(
     if not request.principal.direct:
         yield "root user: has all permissions of the account"
     for policy in identity:
-        yield from _explain_policy(request, policy)
+        yield from _explain_policy(request, policy, names.get(policy))
 
 
-def _explain_policy(request: EvaluationRequest, policy: CompiledPolicy) -> Iterator[str]:
+def _explain_policy(request: EvaluationRequest, policy: CompiledPolicy, name: str | None) -> Iterator[str]:
     for statement in policy.statements:
         sid = "" if statement.reason.sid is None else f" {json.dumps(statement.reason.sid)}"
         yield (
-            f"{policy.kind.value}, statement {statement.reason.statement}{sid}: "
+            f"{name or policy.kind.value}, statement {statement.reason.statement}{sid}: "
             f"{_explain_statement(request, statement)}"
         )
 

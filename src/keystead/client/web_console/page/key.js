@@ -7,7 +7,6 @@ import {
     announce,
     asyncContent,
     badge,
-    breakableName,
     button,
     card,
     chip,
@@ -36,6 +35,7 @@ import {
     isAlias,
     KEY_USAGE_LABELS,
 } from "./format.js";
+import { principalName, renderAccess } from "./key-access.js";
 import { clearAliasCache } from "./key-names.js";
 import { downloadButton, hasPublicKey } from "./public-key.js";
 import { call, listAllPages, ServiceError } from "./service.js";
@@ -100,6 +100,8 @@ function requireRequestedKey({ KeyId, Arn }, requestedId) {
 
 function renderKey(key) {
     const state = stateBadge(getDisplayState(key.KeyState, key.isSuspended));
+    const policy = key.callForKey("GetKeyPolicy").then(({ Policy }) => Policy);
+    const grants = key.list("ListGrants", "Grants");
     const parts = [
         card("Overview", renderOverview(key), hasPublicKey(key) && downloadButton(key)),
         asyncContent(renderVersions(key).catch((error) => card("Versions", errorNotice(error)))),
@@ -109,11 +111,9 @@ function renderKey(key) {
             card("Aliases", asyncContent(renderAliases(key)), changeButton(key, changes.ADD_ALIAS)),
             card("Tags", asyncContent(renderTags(key)), changeButton(key, changes.ADD_TAG)),
         ),
-        card("Grants", asyncContent(renderGrants(key))),
-        card(
-            "Key policy",
-            asyncContent(key.callForKey("GetKeyPolicy").then(({ Policy }) => jsonBlock("Key policy", Policy))),
-        ),
+        card("Who can use it", renderAccess(key, policy, grants)),
+        card("Grants", asyncContent(renderGrants(key, grants))),
+        card("Key policy", asyncContent(policy.then((text) => jsonBlock("Key policy", text)))),
     ];
     const side = [card("Lifecycle", renderLifecycle(key)), card("Your permissions", renderPermissions(key))];
     return [
@@ -228,12 +228,12 @@ function renderList(emptyText, items) {
         : mutedParagraph(emptyText);
 }
 
-async function renderGrants(key) {
-    const rows = (await key.list("ListGrants", "Grants")).map((grant) => [
+async function renderGrants(key, grants) {
+    const rows = (await grants).map((grant) => [
         h(
             "div",
             { class: "name-cell" },
-            breakableName(changes.getGrantee(grant)),
+            principalName(changes.getGrantee(grant), key),
             h("small", {}, grant.Name || code(grant.GrantId.slice(0, 16))),
         ),
         [grant.Operations.join(", "), grant.Constraints && h("small", {}, code(JSON.stringify(grant.Constraints)))],
@@ -242,7 +242,7 @@ async function renderGrants(key) {
     ]);
     return rows.length
         ? table("Grants", ["Grantee", "Operations", "Created", "Change"], rows)
-        : mutedParagraph("No grants.");
+        : mutedParagraph("No grants. Policies can still allow access.");
 }
 
 function renderLifecycle(key) {

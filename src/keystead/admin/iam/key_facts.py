@@ -1,0 +1,126 @@
+"""Reads a key's policy, grants, tags and aliases through the front end, and notes what could not be read."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.iam.key_lookup import KeyLookup
+from keystead.client.key_names import expand_key_name
+from keystead.core.access.keys import KeyFacts
+from keystead.core.policy.document import parse_policy
+from keystead.core.policy.grants import ContextConstraint, Grant
+from keystead.core.policy.principals import parse_grant_principal
+from keystead.core.protocols.aws_json.shapes import KeyMetadata
+from keystead.identifiers import parse_arn
+
+T = TypeVar("T")
+
+
+class GrantConstraints(msgspec.Struct, frozen=True, rename="pascal"):
+    """Constraints in the output of ListGrants."""
+
+    encryption_context_equals: dict[str, str] | None = None
+    encryption_context_subset: dict[str, str] | None = None
+
+
+class GrantListEntry(msgspec.Struct, frozen=True, rename="pascal"):
+    """A grant in the output of ListGrants."""
+
+    grant_id: str
+    grantee_principal: str
+    operations: frozenset[str]
+    constraints: GrantConstraints | None = None
+    name: str | None = None
+
+    def to_grant(self) -> Grant:
+        """Return the grant for the evaluator; raises ServiceError if the grantee is no principal."""
+        parse_grant_principal(self.grantee_principal)
+        listed, constraint = self.constraints or GrantConstraints(), None
+        if listed.encryption_context_equals is not None:
+            constraint = ContextConstraint("Equals", listed.encryption_context_equals)
+        elif listed.encryption_context_subset is not None:
+            constraint = ContextConstraint("Subset", listed.encryption_context_subset)
+        return Grant(
+            id=self.grant_id,
+            grantee=self.grantee_principal,
+            operations=self.operations,
+            constraint=constraint,
+            name=self.name or "",
+        )
+
+
+def fetch_key_facts(lookup: KeyLookup, key: str) -> KeyFacts:
+    """Return what can be read about a key; raises OperatorError if not even its ARN is known."""
+    try:
+        return _fetch_parts(lookup, _find_key(lookup, key))
+    except errors.UnreachableError as error:
+        if arn := lookup.build_arn(key):
+            return KeyFacts(arn=arn, unread=(f"the key: {error.problem}",))
+        raise errors.UnreachableError(
+            error.problem, "start Keystead, or name a private certificate authority with --ca-bundle"
+        ) from None
+
+
+def _find_key(lookup: KeyLookup, key: str) -> dict[str, Any]:
+    """Return the key as SearchKeys does, which no key policy restricts; only its metadata if searching is denied."""
+    try:
+        metadata = lookup.describe(key)
+    except errors.ForbiddenError:
+        if found := _search(lookup, key):
+            return found
+        raise
+    return _search(lookup, metadata["KeyId"]) or {"KeyMetadata": metadata}
+
+
+def _search(lookup: KeyLookup, key: str) -> dict[str, Any] | None:
+    arn = parse_arn(key)
+    name = expand_key_name(key) if arn is None else arn.resource.removeprefix("key/")
+    with suppress(errors.ServiceError, errors.NotFoundError):
+        for found in lookup.root_client.list_all("Keystead.SearchKeys", "Keys", Text=name):
+            if name in (found["KeyMetadata"]["KeyId"], *found["Aliases"]):
+                return {"KmipClient": "", **found}
+    return None
+
+
+def _fetch_parts(lookup: KeyLookup, found: dict[str, Any]) -> KeyFacts:
+    client, arn = lookup.client, found["KeyMetadata"]["Arn"]
+    unread = []
+
+    def read(part: str, fetch: Callable[[], T]) -> T | None:
+        try:
+            return fetch()
+        except errors.ServiceError as error:
+            unread.append(f"{part}: {error.code}")
+            return None
+
+    def fetch_policy() -> str:
+        policy: str = client.request("GetKeyPolicy", KeyId=arn)["Policy"]
+        parse_policy(policy)  # with ARNs in place of the stored IDs, it can exceed the size limit
+        return policy
+
+    def fetch_grants() -> tuple[Grant, ...]:
+        listed = client.list_all("ListGrants", "Grants", KeyId=arn)
+        return tuple(msgspec.convert(grant, GrantListEntry).to_grant() for grant in listed)
+
+    def fetch_tags() -> dict[str, str]:
+        tags = found["Tags"] if "Tags" in found else client.list_all("ListResourceTags", "Tags", KeyId=arn)
+        return {tag["TagKey"]: tag["TagValue"] for tag in tags}
+
+    def fetch_aliases() -> tuple[str, ...]:
+        if "Aliases" in found:
+            return tuple(found["Aliases"])
+        return tuple(alias["AliasName"] for alias in client.list_all("ListAliases", "Aliases", KeyId=arn))
+
+    return KeyFacts(
+        arn=arn,
+        metadata=msgspec.convert(found["KeyMetadata"], KeyMetadata),
+        policy=read("the key policy", fetch_policy),
+        grants=read("the grants", fetch_grants),
+        tags=read("the tags", fetch_tags),
+        aliases=read("the aliases", fetch_aliases),
+        kmip_client=found.get("KmipClient"),
+        unread=tuple(unread),
+    )

@@ -1,0 +1,83 @@
+"""``keystead access who``: everyone who can use a key, and why."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from keystead.admin.iam.key_facts import fetch_key_facts
+from keystead.admin.iam.key_lookup import LookupOptions, open_lookup
+from keystead.admin.iam.principal_names import format_principal
+from keystead.admin.iam.principals import read_identity_store
+from keystead.core.access.callers import CallerDirectory
+from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.access.permissions import PrincipalAccess, list_key_access
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+
+_MAX_EXCEPTIONS: Final = 8
+"""With more missing actions than this, the allowed ones are listed."""
+
+
+class KeyAccessReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead access who --json``."""
+
+    key: str
+    principals: list[PrincipalAccess]
+    unread: tuple[str, ...]
+    """What could not be read. Unless this is empty, principals may be missing."""
+
+
+def show_key_access(name: str, options: LookupOptions, *, as_json: bool) -> int:
+    """Print who can use a key; return WAITING if the answer is incomplete."""
+    stored = read_identity_store(options.data)
+    key = fetch_key_facts(open_lookup(options, stored.identities, name), name)
+    found = list_key_access(key, CallerDirectory(stored, HostClock().now()))
+    if as_json:
+        print_json(KeyAccessReport(key.arn, found, key.unread))
+    else:
+        for access in found:
+            print_lines(_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key)))
+    if key.metadata is not None and key.metadata.key_state != "Enabled":
+        print_message(f"the key's state is {key.metadata.key_state}, which prevents some of these operations for now")
+    warn_of_unread_parts(key)
+    return ExitStatus.WAITING if key.unread else ExitStatus.DONE
+
+
+def warn_of_unread_parts(key: KeyFacts) -> None:
+    """Say what could not be read, if anything, and how to read it."""
+    if not key.unread:
+        return
+    advice = "add --read-as with a user or role that may read this"
+    if key.metadata is None:
+        advice = "start Keystead, or name a private certificate authority with --ca-bundle"
+    print_message("warning: the answer is incomplete", *(f"could not read {part}" for part in key.unread), advice)
+
+
+def format_permissions(access: PrincipalAccess, key: KeyFacts) -> list[str]:
+    """Return a line for each group of actions, followed by indented lines with its reasons."""
+    lines = []
+    for permission in access.permissions:
+        lines.append(_format_actions(permission.actions, key) + (" (conditional)" if permission.depends_on else ""))
+        lines += [f"  allowed by {source}" for source in permission.allowed_by]
+        lines += [f"  depends on: {dependency}" for dependency in permission.depends_on]
+    return lines or ["nothing, unlike the other sessions of its role"]
+
+
+def _format_heading(access: PrincipalAccess, key: KeyFacts) -> str:
+    heading = format_principal(access.principal, key.account)
+    if access.delegates_with:
+        heading += f" (can give access to others: {_join_actions(access.delegates_with)})"
+    return heading
+
+
+def _format_actions(actions: Sequence[str], key: KeyFacts) -> str:
+    possible = [action for action in OPERATIONS_BY_ACTION if not key.find_obstacle(action, key.account)]
+    missing = [action for action in possible if action not in actions]
+    if len(missing) > _MAX_EXCEPTIONS:
+        return _join_actions(actions)
+    return f"all operations other than {_join_actions(missing)}" if missing else "all operations"
+
+
+def _join_actions(actions: Sequence[str]) -> str:
+    return ", ".join(action.removeprefix("kms:") for action in actions)

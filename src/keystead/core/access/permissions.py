@@ -1,0 +1,154 @@
+"""Lists who can do what with a key. The list may include a conditional caller in vain, but leaves none out."""
+
+import json
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.access.bounds import BoundedPolicy, decide, describe_open_tests, is_allowed, strip_name
+from keystead.core.access.callers import Caller, CallerDirectory, NamedPolicy
+from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
+from keystead.core.policy.compiled import CompiledPolicy
+from keystead.core.policy.decision import Allow
+from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.grants import Grant, NewGrant, match_grantee
+from keystead.core.policy.named_principals import find_policy_principals
+from keystead.core.policy.principals import parse_grant_principal
+from keystead.core.policy.request import EvaluationRequest, get_principal_conditions
+
+DELEGATING_ACTIONS: Final[tuple[str, ...]] = ("kms:PutKeyPolicy", "kms:CreateGrant")
+SMALLEST_GRANT: Final = NewGrant(frozenset())
+_KNOWN_OF_ROLES: Final = frozenset(
+    {
+        *("aws:principalarn", "aws:principalaccount", "aws:principaltype", "aws:principalisawsservice"),
+        *("aws:username", "kms:calleraccount"),
+    }
+)
+_KNOWN_OF_USERS: Final = _KNOWN_OF_ROLES | {"aws:userid", "aws:principaltag/"}
+"""For a role, these also depend on the name and the tags of the session."""
+
+
+class Permission(msgspec.Struct, frozen=True):
+    """Actions that a principal may perform for the same reasons."""
+
+    actions: list[str]
+    allowed_by: tuple[str, ...]
+    depends_on: tuple[str, ...]
+    """Empty if every request is allowed."""
+
+
+class PrincipalAccess(msgspec.Struct, frozen=True):
+    """What one user, role, session or root user may do with a key."""
+
+    principal: str
+    is_outside_account: bool
+    delegates_with: list[str]
+    """The actions with which it can give access to others."""
+    permissions: list[Permission]
+
+
+def list_key_access(key: KeyFacts, directory: CallerDirectory, only: str | None = None) -> list[PrincipalAccess]:
+    """Return everyone who may do anything with a key, or ``only`` the identity with that ARN and its sessions."""
+    named = find_policy_principals(key.assumed_policy)
+    named = named.union(*(parse_grant_principal(grant.grantee).identities for grant in key.grants or ()))
+    for_roles, for_users = _Analyzer(key, _KNOWN_OF_ROLES), _Analyzer(key, _KNOWN_OF_USERS)
+    found = []
+    for identity in directory.list_identities(named):
+        if only not in {None, identity.arn}:
+            continue
+        analyzer = for_roles if identity.kind == "role" else for_users
+        by_arn = {arn: analyzer.list_permissions(caller) for arn, caller in directory.list_callers(identity, named)}
+        for arn, permissions in by_arn.items():
+            # A session without permissions is listed if it is an exception to what its role may do.
+            if permissions or by_arn[identity.arn]:
+                actions = {action for permission in permissions for action in permission.actions}
+                delegating = [action for action in DELEGATING_ACTIONS if action in actions]
+                found.append(PrincipalAccess(arn, identity.account != key.account, delegating, permissions))
+    return found
+
+
+class _Analyzer:
+    """Evaluates one key for callers of whom the same condition keys are known."""
+
+    def __init__(self, key: KeyFacts, known_of_callers: frozenset[str]) -> None:
+        self._key = key
+        self._key_conditions = key.build_conditions()
+        self._has_signers = bool(key.list_signers())
+        known = known_of_callers | self._key_conditions.keys()
+        self._bound = cache(lambda policy: BoundedPolicy(policy, lambda name: strip_name(name) in known))
+        name = "key policy" if key.policy else "assumed default key policy"
+        self._key_policy = self._bound(NamedPolicy(name, PolicyKind.KEY, key.assumed_policy))
+
+    def list_permissions(self, caller: Caller) -> list[Permission]:
+        """Return the caller's actions, grouped by their reasons."""
+        key, principal = self._key, caller.principal
+        attached = [self._bound(policy) for policy in caller.policies]
+        grants = [grant for grant in key.grants or () if match_grantee(grant, principal)]
+        context = {**caller.context, **self._key_conditions, **get_principal_conditions(principal)}
+        # The evaluator spares requests of the storage service some limits.
+        best_context = context | {"aws:viaawsservice": "true"}
+        groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
+        for action in OPERATIONS_BY_ACTION:
+            if key.find_obstacle(action, principal.account):
+                continue
+            request = EvaluationRequest(
+                principal=principal, action=action, resource=key.arn, resource_account=key.account, context=context
+            )
+            best_request = replace(request, context=best_context, new_grant=SMALLEST_GRANT)
+            if sources := tuple(self._list_sources(best_request, attached, grants)):
+                dependencies = tuple(self._list_dependencies(request, attached, grants))
+                groups.setdefault((sources, dependencies), []).append(action)
+        return [Permission(actions, *reasons) for reasons, actions in groups.items()]
+
+    def _list_sources(
+        self, request: EvaluationRequest, attached: Sequence[BoundedPolicy], grants: Sequence[Grant]
+    ) -> Iterator[str]:
+        """Yield every statement and grant that allows the request in the best case, because each must be revoked."""
+        best = [policy.best for policy in attached]
+        unconstrained = [replace(grant, constraint=None) for grant in grants]
+        if not is_allowed(decide(request, self._key_policy.best, best, unconstrained)):
+            return
+        decisions = {
+            entry.label: decide(request, CompiledPolicy(PolicyKind.KEY, (entry.compiled,)), best)
+            for entry in self._key_policy.find_matches(request)
+        }
+        for grant in unconstrained:
+            decisions[_format_grant(grant)] = decide(request, CompiledPolicy(PolicyKind.KEY, ()), best, (grant,))
+        allowing = {label: decision for label, decision in decisions.items() if isinstance(decision, Allow)}
+        yield from allowing
+        needs_identity_policy = any(len(decision.reasons) > 1 for decision in allowing.values())
+        for policy in attached:
+            if needs_identity_policy and policy.kind is PolicyKind.IDENTITY:
+                yield from (entry.label for entry in policy.find_matches(request) if entry.is_allow)
+
+    def _list_dependencies(
+        self, request: EvaluationRequest, attached: Sequence[BoundedPolicy], grants: Sequence[Grant]
+    ) -> Iterator[str]:
+        if self._key.policy is None:
+            yield "the key policy, which could not be read"
+        if self._has_signers and OPERATIONS_BY_ACTION[request.action].effect != "reading":
+            yield "one of the key's signers must sign the request"
+        if is_allowed(decide(request, self._key_policy.worst, [policy.worst for policy in attached], grants)):
+            return
+        open_tests = describe_open_tests(request, (self._key_policy, *attached))
+        lines = [*open_tests, *describe_grant_limits(request.action, grants)]
+        yield from lines or ["the request must come through the storage service"]
+
+
+def describe_grant_limits(action: str, grants: Sequence[Grant]) -> Iterator[str]:
+    """Yield a line for each grant that allows an action only with certain parameters."""
+    for grant in grants:
+        if action.removeprefix("kms:") not in grant.operations:
+            continue
+        if action == "kms:CreateGrant":
+            yield f"{_format_grant(grant)} allows only grants that are no broader than itself"
+        elif grant.constraint is not None and action != "kms:DescribeKey":
+            pairs = json.dumps(dict(grant.constraint.pairs))
+            yield f"{_format_grant(grant)} allows if EncryptionContext{grant.constraint.kind} {pairs}"
+
+
+def _format_grant(grant: Grant) -> str:
+    return f"grant {grant.id} {json.dumps(grant.name)}" if grant.name else f"grant {grant.id}"
