@@ -272,3 +272,20 @@ def test_what_would_override_a_profile_is_reported(host, run, user: str, monkeyp
             assert "does not work in this shell" in run("access import file --force")
     monkeypatch.setenv("AWS_CONFIG_FILE", "file")
     assert "into itself" in run("access import file --force", ExitStatus.USAGE)
+
+
+def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> None:
+    with running_keystead(tmp_path / "two", "--dev", "--region", "us-east-1", "--region", "eu-west-1") as service:
+        kms, data = service.create_client("eu-west-1"), f"--data {service.data}"
+        arn = kms.create_key()["KeyMetadata"]["Arn"]
+        kms.create_alias(AliasName="alias/pay", TargetKeyId=arn)
+        run(f"access grant web --key pay --region eu-west-1 {data}")
+        assert "warning" not in run(f"access issue web -o new {data}")
+        assert "region = eu-west-1" in Path("new").read_text()
+        assert "pay in eu-west-1" in run(f"access list {data}")
+        assert "user/web" in run(f"access who {arn} {data}")
+        run("access import web.profile")
+    used, _ = json.loads(run(f"principal show web --json {data}"))["access_key_usage"]
+    assert "may still be in use" in run(f"principal revoke {used['id']} {data}")
+    assert "could not check" in run(f"access issue web {data}")
+    assert "may remain" in run(f"access revoke web {data}")

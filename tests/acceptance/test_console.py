@@ -295,7 +295,7 @@ def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     expect(page.get_by_role("row").filter(has_text="Decrypt only")).to_have_count(1)
     assert kms.get_key_rotation_status(KeyId=key)["RotationPeriodInDays"] == 90
     assert find_accessibility_violations(page) == []
-    access = page.get_by_role("region", name="Who can use it").last
+    access = page.get_by_label("Who can use it").last
     expect(access.get_by_role("row", name="This account")).to_contain_text(["kms:*", "Decrypt"])
     expect(page.get_by_text("keystead access who arn:")).to_be_visible()
     confirm_change(page, "Revoke grant for root", "The grant is revoked.")

@@ -1,13 +1,15 @@
 """``keystead policy``: evaluates policies and grants with the same code as the security modules."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
 from keystead.cli.access import CaBundleOption, ReadAsOption
 from keystead.cli.options import JsonOption, RegionOption, resolve_data_directory
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+
+PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
 
 app = typer.Typer(name="policy", help="Evaluate policies and grants.", no_args_is_help=True)
 
@@ -32,12 +34,12 @@ def explain(  # noqa: PLR0913, options of a command
     ],
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
     key: Annotated[
-        str | None,
+        str,
         typer.Option(
             help="Name, ID or ARN of the key. With a file, a name or ID needs --data.",
             show_default="with a file, a key in account 000000000000",
         ),
-    ] = None,
+    ] = PLACEHOLDER_KEY_ARN,
     role: Annotated[
         str | None, typer.Option(help="ARN of the role, if the caller is a role session. Not needed with --data.")
     ] = None,
@@ -82,6 +84,7 @@ def explain(  # noqa: PLR0913, options of a command
         must_be_registered=policy is None or source is None or source.name != "ENVIRONMENT",
         action=action,
         key=key,
+        is_key_named=key != PLACEHOLDER_KEY_ARN,
         region=region,
         ca_bundle=ca_bundle,
         read_as=read_as,

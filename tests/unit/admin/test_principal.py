@@ -71,6 +71,8 @@ def test_a_user_is_created_with_policies_and_tags_and_removed(shell: Shell, tmp_
     listed = shell.run_for_json("list")
     assert [one["arn"].rpartition(":")[2] for one in listed] == ["root", "user/alice"]
     compact = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
+    (usage,) = listed[1].pop("access_key_usage")
+    assert (usage["id"], bool(usage["created"]), usage["last_used"]) == (key["AccessKeyId"], True, "")
     assert listed[1] == {
         **put,
         "access_keys": [key["AccessKeyId"]],

@@ -8,7 +8,7 @@ import msgspec
 
 from keystead import errors
 from keystead.admin.iam.key_facts import fetch_key_facts
-from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, open_lookup
+from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions, fetch_key_names, open_lookup
 from keystead.admin.iam.principal_names import format_principal, warn_of_similar_names
 from keystead.admin.iam.principals import (
     lock_identity_store,
@@ -111,12 +111,12 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
         for resource, jobs in access_jobs.read_access(identity).items()
         if not wanted or resource in (*wanted, ALL_KEYS)
     ]
-    names = lookup.fetch_names() if rows else {}
-    reports = [AccessReport(arn, key, names.get(key.rpartition("/")[2], ""), jobs) for arn, key, jobs in rows]
+    names = fetch_key_names(options, (key for _, key, _ in rows))
+    reports = [AccessReport(arn, key, names.get(key, ""), jobs) for arn, key, jobs in rows]
     if as_json:
         print_json(reports)
     elif reports:
-        _print_table(reports, identities, options.data)
+        _print_table(reports, identities, options.data, lookup.region)
     else:
         print_message("keystead access has granted nothing that matches")
     others = [
@@ -130,14 +130,17 @@ def list_access(name: str | None, options: AccessOptions, *, as_json: bool) -> i
     return ExitStatus.DONE
 
 
-def _print_table(reports: list[AccessReport], identities: Identities, data: Path) -> None:
+def _print_table(reports: list[AccessReport], identities: Identities, data: Path, region: str) -> None:
     usage = read_access_key_usage(data)
     unlisted_keys = {identity.arn: identity.keys for identity in identities}
     table = create_table("principal", "key", "may", "access keys")
     for report in reports:
+        key = report.name or _format_resource(report.key, {})
+        if report.name and (key_region := report.key.split(":")[3]) != region:
+            key += f" in {key_region}"
         table.add_row(
             format_principal(report.principal, identities[0].account),
-            report.name or _format_resource(report.key, {}),
+            key,
             ", ".join(report.jobs),
             format_multiline_cell(map(usage.describe, unlisted_keys.pop(report.principal, ()))),
         )
@@ -167,7 +170,7 @@ def revoke_access(name: str, options: AccessOptions, *, as_json: bool) -> int:
         credentials.replace_identities(identities)
     if as_json:
         print_json({"principal": identity.arn, "revoked": revoked, "deleted_access_keys": deleted})
-    names = lookup.fetch_names()
+    names = fetch_key_names(options, (*wanted, *revoked, *remaining))
     if revoked or deleted:
         lines = (*_format_access(revoked, names), *(f"access key {key}" for key in deleted))
         print_message(f"revoked from {identity.arn}:", *lines)
@@ -288,6 +291,6 @@ def _format_access(access: access_jobs.Access, names: Mapping[str, str]) -> Iter
 
 
 def _format_resource(resource: str, names: Mapping[str, str]) -> str:
-    if name := names.get(resource.rpartition("/")[2]):
+    if name := names.get(resource):
         return f"{name} ({resource})"
     return "all keys" if resource == ALL_KEYS else resource

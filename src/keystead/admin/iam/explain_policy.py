@@ -39,7 +39,6 @@ from keystead.identifiers import parse_arn
 ALLOWED_VERDICT: Final = "allowed"
 _UNDECIDED_VERDICT: Final = "undecided"
 ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
-_PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
 _ACTIONS_WITHOUT_KEY: Final = ACTIONS_EXEMPT_FROM_KEY_POLICIES | {
     *("keystead:DescribeDomain", "keystead:LookupEvents", "keystead:SearchKeys")
 }
@@ -61,7 +60,9 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     must_be_registered: bool
     """Whether an unknown principal is an error. Otherwise only the policies named in the options apply to it."""
     action: str
-    key: str | None
+    key: str
+    is_key_named: bool
+    """False if ``key`` is only a placeholder."""
     region: str | None
     ca_bundle: Path | None
     read_as: str | None
@@ -106,9 +107,7 @@ def explain_request(options: ExplainOptions) -> int:
         print_lines(*report.reasons, report.verdict)
     warn_of_unread_parts(key)
     if report.depends_on:
-        print_message(
-            "the verdict depends on:", *report.depends_on, "specify missing values with --condition NAME=VALUE"
-        )
+        print_message("the verdict depends on:", *report.depends_on, "--condition NAME=VALUE sets a condition key")
     if report.verdict == _UNDECIDED_VERDICT:
         return ExitStatus.WAITING
     return ExitStatus.DONE if report.allowed else ExitStatus.REFUSED
@@ -159,7 +158,7 @@ def _resolve_action(options: ExplainOptions) -> str:
     for action in (*OPERATIONS_BY_ACTION, *_ACTIONS_WITHOUT_KEY):
         if options.action.lower() not in {action.lower(), action.lower().partition(":")[2]}:
             continue
-        if action in OPERATIONS_BY_ACTION and not options.key:
+        if action in OPERATIONS_BY_ACTION and not options.is_key_named:
             raise UsageError(f"{action} needs a key", "add --key NAME, or name a file with a key policy")
         return action
     raise UsageError(
@@ -174,8 +173,8 @@ def _load_key(options: ExplainOptions, caller: Caller) -> KeyFacts:
         region = options.region or read_endpoint_file(options.data).region
         return KeyFacts(arn=f"arn:aws:kms:{region}:{caller.principal.account}:key/*")
     policy = options.policy and read_policy(options.policy, document.PolicyKind.KEY)[0]
-    if options.data is None or options.key is None:
-        key = KeyFacts(arn=_PLACEHOLDER_KEY_ARN if options.key is None else options.key)
+    if options.data is None or not options.is_key_named:
+        key = KeyFacts(arn=options.key)
     else:
         key = _fetch_key(options, options.data, options.key)
     if parse_arn(key.arn) is None:
@@ -274,7 +273,7 @@ def _predict_conditions(
     is_use = operation is not None and operation.effect == "use"
     if is_use and values.get("kms:keyspec") == SYMMETRIC_DEFAULT:
         values["kms:encryptionalgorithm"] = SYMMETRIC_DEFAULT
-    name = expand_key_name(options.key or "").split(":", 5)[-1]
+    name = expand_key_name(options.key).split(":", 5)[-1]
     if name.startswith(ALIAS_PREFIX) and (is_use or options.action in {"kms:DescribeKey", "kms:GetPublicKey"}):
         values["kms:requestalias"] = name
     for signer in caller.signers:

@@ -3,6 +3,7 @@
 The database is not asked, because only a security module can vouch for the key that a name stands for.
 """
 
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -99,12 +100,17 @@ class KeyLookup:
             ) from None
         return metadata
 
-    def fetch_names(self) -> dict[str, str]:
-        """Return one name for each key ID; none if the service cannot tell."""
+
+def fetch_key_names(options: LookupOptions, keys: Iterable[str]) -> dict[str, str]:
+    """Return one name for each key ARN in the accounts and regions of these keys, if the service can tell."""
+    names = {}
+    for region, account in {(key.region, key.account) for key in map(parse_arn, keys) if key}:
         with suppress(errors.OperatorError, errors.ServiceError):
-            aliases = self.client.list_all("ListAliases", "Aliases")
-            return {alias.get("TargetKeyId", ""): alias["AliasName"].removeprefix(ALIAS_PREFIX) for alias in aliases}
-        return {}
+            lookup = KeyLookup(msgspec.structs.replace(options, region=region), account)
+            for alias in lookup.client.list_all("ListAliases", "Aliases"):
+                if arn := lookup.build_arn(alias.get("TargetKeyId", "")):
+                    names[arn] = alias["AliasName"].removeprefix(ALIAS_PREFIX)
+    return names
 
 
 def open_lookup(options: LookupOptions, identities: Identities, key: str) -> KeyLookup:

@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from keystead import errors
 from keystead.admin.iam.key_lookup import KeyLookup, LookupOptions
 from keystead.admin.iam.principals import (
@@ -19,10 +21,12 @@ from keystead.client.profile_file import Profile, format_profile_file, parse_pro
 from keystead.client.profile_overrides import warn_of_overrides
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
+from keystead.core.identities.access_jobs import read_access
 from keystead.core.identities.principals import AccessKey, Identities, Identity
 from keystead.core.key_text import normalize_key
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, is_interactive, print_json, print_message
+from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
 from keystead.primitives.certificates import extract_certificates
 from keystead.primitives.randomness import SystemRandomness
@@ -43,14 +47,33 @@ def issue_profile(name: str, options: LookupOptions, output: Path | None, *, as_
         with lock_identity_store(options.data, "key") as credentials:
             credentials.replace_identities(principals.add_access_key(credentials.identities, user.arn, key, now))
 
-    profile = write_profile(output, user, identities, KeyLookup(options, user.account), store)
+    lookup = KeyLookup(replace(options, region=options.region or _find_region(user)), user.account)
+    profile = write_profile(output, user, identities, lookup, store)
     if as_json:
         print_json({"principal": user.arn, "access_key": profile.access_key_id, "profile": str(output)})
     print_message(f"{name} has the new access key {profile.access_key_id}; its permissions are unchanged")
     explain_profile(output, profile, replaces=bool(user.keys))
+    _warn_if_unreachable(lookup)
     if user.keys:
         print_message(f"once all clients use the new profile, run: {retire}")
     return ExitStatus.DONE
+
+
+def _find_region(user: Identity) -> str | None:
+    """Return the region of the user's keys, which its former profile will have had; None if there are several."""
+    regions = {arn.region for arn in map(parse_arn, read_access(user)) if arn}
+    return regions.pop() if len(regions) == 1 else None
+
+
+def _warn_if_unreachable(lookup: KeyLookup) -> None:
+    """Try the profile's address, region and certificates, but not its access key, which would then count as used."""
+    try:
+        lookup.client.get_caller_identity()
+    except errors.OperatorError as error:
+        print_message(
+            f"warning: could not check the profile's address and region: {error.problem}",
+            "a private certificate authority needs --ca-bundle; try the profile before you retire the old access key",
+        )
 
 
 def retire_access_key(name: str, data: Path, *, confirmed: bool, as_json: bool) -> int:
