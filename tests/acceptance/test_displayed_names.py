@@ -45,13 +45,13 @@ def test_a_key_is_found_by_its_name_alias_id_and_arn(run, name: str, tmp_path: P
     assert "no key matches" in run("key list alias/misspelled")
 
 
-def test_a_receipt_is_requested_as_shredding_advises(run, name: str) -> None:
+def test_shredding_and_an_early_receipt_name_the_next_command(run, name: str) -> None:
     arn = run(f"key create {name}").strip()
     key_id = arn.rpartition("/")[2]
     assert f"key {key_id}, which is not shredded" in run(f"shred receipt {name}", ExitStatus.REFUSED)
     run(f"key allow {name} shred")
-    advised = run(f"key shred {name} --yes").partition("for the receipt: keystead ")[2]
-    for line in (advised, f"shred receipt {key_id}"):
-        assert "refused to sign the receipt" in run(line, ExitStatus.REFUSED), "only its domain key still exists"
+    assert "keystead shred finish" in run(f"key shred {name} --yes")
+    for key in (arn, key_id):
+        assert "keystead shred finish" in run(f"shred receipt {key}", ExitStatus.REFUSED)
     assert "keystead audit show --operation Keystead.ShredKey" in run(f"shred receipt {name}", ExitStatus.NOT_FOUND)
     assert key_id in run("audit show --operation Keystead.ShredKey")

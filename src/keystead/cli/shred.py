@@ -6,12 +6,34 @@ from typing import Annotated
 import typer
 
 from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.cli.rotation import OperatorKeyOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-app = typer.Typer(name="shred", help="Create and verify receipts for shredded keys.", no_args_is_help=True)
+app = typer.Typer(name="shred", help="Make erasures final, and verify their receipts.", no_args_is_help=True)
 
 
-@app.command("receipt")
+@app.command()
+def finish(
+    *,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    key: OperatorKeyOption = None,
+    output: Annotated[
+        Path, typer.Option("--output", "-o", metavar="DIRECTORY", help="Directory for the receipts.")
+    ] = Path("receipts"),
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the drop.")] = False,
+    no_wait: Annotated[bool, typer.Option("--no-wait", help="Exit instead of waiting for the rotation.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """Make all erasures final: rotate the domain key, back up, drop the old one, and write the receipts.
+
+    Asks before the drop. Exits with 6 if something else must happen first. Run it again to continue.
+    """
+    from keystead.admin.erasure.command import finish_erasures
+
+    raise typer.Exit(finish_erasures(data, key, output, confirmed=yes, wait=not no_wait, as_json=as_json))
+
+
+@app.command("receipt", hidden=True)  # superseded by finish
 def write_receipt(
     key_id: Annotated[str, typer.Argument(help="ID or ARN of the shredded key. Shredding has removed its names.")],
     *,
@@ -32,7 +54,7 @@ def write_receipt(
 
 @app.command()
 def verify(
-    receipt: Annotated[Path, typer.Argument(help="A receipt file from keystead shred receipt.")],
+    receipt: Annotated[Path, typer.Argument(help="A receipt file from keystead shred finish.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,

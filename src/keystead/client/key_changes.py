@@ -186,7 +186,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         "old backups can restore it until the operators drop the domain key, and those with root secrets even "
         "afterwards; see docs/how-to/shred-a-key.md"
     )
-    receipt = f"it has no name any more, so keep this for the receipt: {format_command('shred', 'receipt', key_id)}"
+    receipt = f"it is now known only as {key_id}; for the receipt, run on the host: {format_command('shred', 'finish')}"
     return print_result(key_id, "shredded", f"{key} is shredded", detail, receipt, as_json=as_json)
 
 

@@ -12,6 +12,7 @@ from keystead.admin.domain import shred_receipts as receipts
 from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.shred_receipts import verify_receipt
+from keystead.admin.erasure.command import has_complete_receipt
 from keystead.cli.app import run_cli
 from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, RECEIPT_CODEC, encode_receipt, sign_receipt_body
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
@@ -147,3 +148,15 @@ def test_a_receipt_with_exchanged_signatures_is_refused(shredded_key, tmp_path, 
     source = ["--domain-directory", str(tmp_path / "domain"), "--domain", domain.state.domain.hex()]
     assert run_cli(["shred", "verify", str(tmp_path / "receipt"), *source]) == ExitStatus.REFUSED
     assert "not a valid receipt" in capsys.readouterr().err
+
+
+def test_a_forged_receipt_does_not_finish_an_erasure(shredded_key, tmp_path):
+    receipt = RECEIPT_CODEC.decode(shredded_key.collect_signed_receipt())
+    history = {RECEIPT_BODY_CODEC.decode(receipt.body).token: shredded_key.domain.state}
+    file = tmp_path / f"{shredded_key.key}.receipt"
+    file.write_bytes(RECEIPT_CODEC.encode(receipt))
+    assert has_complete_receipt(file, history)
+    first, second = receipt.signatures
+    file.write_bytes(encode_receipt(receipt.body, [replace(first, signature=second.signature), second]))
+    with pytest.raises(OperatorError, match="not a receipt of this domain"):
+        has_complete_receipt(file, history)

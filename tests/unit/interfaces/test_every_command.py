@@ -173,6 +173,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "principal check": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "principal replace-keys": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "principal reinstate": (("restored", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
+    "shred finish": (MISSING_DATA_OPTIONS, ExitStatus.NOT_FOUND),
     "shred receipt": (("00000000-0000-4000-8000-000000000000", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "shred verify": (("none.receipt", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "repository move": (("postgresql://localhost/keys", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

@@ -140,6 +140,16 @@ def create_request_to_add_module(
     return write_request(source, domain, change_request.AddMember(member), options)
 
 
+def build_request(
+    domain: DomainDirectory, change: change_request.DomainChange, lifetime_ms: int
+) -> change_request.ChangeRequest:
+    """Return a new request to change the installed version of the domain."""
+    nonce = SystemRandomness().generate_bytes(_NONCE_BYTES)
+    return change_request.ChangeRequest(
+        domain.state.domain, domain.hash, change, HostClock().now() + lifetime_ms, nonce
+    )
+
+
 def write_request(
     source: documents.DomainDocumentLocation,
     domain: DomainDirectory,
@@ -150,10 +160,7 @@ def write_request(
 
     With ``--sign-with``, sign the request and apply the change to the domain instead.
     """
-    expires = HostClock().now() + options.lifetime_ms
-    request = change_request.ChangeRequest(
-        domain.state.domain, domain.hash, change, expires, SystemRandomness().generate_bytes(_NONCE_BYTES)
-    )
+    request = build_request(domain, change, options.lifetime_ms)
     encoded = change_request.CODEC.encode(request)
     preview = preview_request(domain, request)
     if options.fingerprints:

@@ -17,6 +17,7 @@ from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.output.formatting import create_console, format_command, format_elapsed, style_text
+from keystead.primitives.openssh import OperatorKey
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 
@@ -63,31 +64,28 @@ def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, a
     """Send a signed rotation command to the coordinator, and print the state of the rotation."""
     operator = load_human_operator_key(data, key)
     enter_data_directory(data.resolve())
-
-    async def send_command() -> RotationStatus:
-        network, coordinator = UnixNetwork(), format_socket_address(COORDINATOR_SERVICE)
-        current = await fetch_rotation_status(network, coordinator)
-        order = sign_rotation_command(
-            current,
-            RotationAction[action.upper().replace("-", "_")],
-            derive_operator_id(operator.public_key),
-            operator,
-            limit,
-        )
-        return await send_rotation_command(network, coordinator, order)
-
-    _print_report(build_rotation_report(_call_coordinator(send_command())), as_json=as_json)
+    status = send_rotation_action(operator, RotationAction[action.upper().replace("-", "_")], limit)
+    _print_report(build_rotation_report(status), as_json=as_json)
     return ExitStatus.DONE
+
+
+def send_rotation_action(operator: OperatorKey, action: RotationAction, limit: int = 0) -> RotationStatus:
+    """Sign and send a command to the coordinator of the working directory; raises OperatorError."""
+    order = sign_rotation_command(
+        read_rotation_status(), action, derive_operator_id(operator.public_key), operator, limit
+    )
+    return _call_coordinator(send_rotation_command(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), order))
+
+
+def read_rotation_status() -> RotationStatus:
+    """Ask the coordinator of the working directory about the latest rotation; raises OperatorError."""
+    return _call_coordinator(fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE)))
 
 
 def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
     """Print the state of the rotation; return WAITING if it is paused or blocked."""
     enter_data_directory(data.resolve())
-    status = _call_coordinator(
-        _follow_progress()
-        if follow
-        else fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
-    )
+    status = _call_coordinator(_follow_progress()) if follow else read_rotation_status()
     report = build_rotation_report(status)
     _print_report(report, as_json=as_json)
     return ExitStatus.WAITING if report.paused or report.trouble else ExitStatus.DONE

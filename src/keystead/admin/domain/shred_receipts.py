@@ -25,9 +25,10 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify
 
-_RECEIPT_SUFFIX = ".receipt"
+RECEIPT_SUFFIX = ".receipt"
 
 
 class ReceiptReport(msgspec.Struct, frozen=True):
@@ -54,13 +55,10 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
             f"use the ID or ARN of a shredded key, "
             f"from {format_command('audit', 'show', '--operation', 'Keystead.ShredKey')}",
         )
-    target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
+    target = (output or Path(f"{key_id}{RECEIPT_SUFFIX}")).resolve()
     operator = signing.load_human_operator_key(data, key)
     documents.enter_data_directory(data.resolve())
-    record = asyncio.run(_read_key_record(key_id))
-    signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
-    request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
-    body, signatures = _combine_responses(_collect_signatures(domain.state, request, LocalServicesClient(Path())))
+    body, signatures = sign_receipt(domain.state, operator, key_id)
     files.write_output(target, receipts.encode_receipt(body, signatures))
     if as_json:
         print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
@@ -75,11 +73,24 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     return ExitStatus.DONE
 
 
+def sign_receipt(
+    state: DomainState, operator: OperatorKey, key_id: KeyId
+) -> tuple[bytes, list[SignatureOnShreddingReceipt]]:
+    """Return a receipt's body and signatures from the modules of the working directory.
+
+    Raises OperatorError. If a module refuses, its Refusal is the cause.
+    """
+    record = asyncio.run(_read_key_record(key_id))
+    signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
+    request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
+    return _combine_responses(_collect_signatures(state, request, LocalServicesClient(Path())))
+
+
 def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, as_json: bool) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it."""
     domain = documents.read_domain(source)
     try:
-        body = receipts.verify_receipt(files.read_document(receipt), _index_states_by_hash(domain))
+        body = receipts.verify_receipt(files.read_document(receipt), index_states_by_hash(domain))
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
             f"{receipt} is not a valid receipt: {refusal}",
@@ -120,8 +131,9 @@ def _collect_signatures(
         except errors.Refusal as refusal:
             raise errors.ForbiddenError(
                 f"a security module refused to sign the receipt: {refusal}",
-                "wait until DescribeShredding shows that the shredding is complete, then try again",
-            ) from None
+                f"a shredded key needs a domain key rotation ({format_command('rotation', 'status')}), a backup and "
+                f"a drop; to do all that and write the receipts: {format_command('shred', 'finish')}",
+            ) from refusal
         signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
     missing = [
         member.name for member in state.members if member.id in state.active_member_ids and member.id not in signed
@@ -154,7 +166,8 @@ def _combine_responses(
     ]
 
 
-def _index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
+def index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
+    """Return the history against which receipts are verified."""
     return {successor.hash: successor.state for _, successor in domain.iter_verified_tokens()}
 
 

@@ -19,6 +19,7 @@ from keystead.admin.kmip import status as kmip_status
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import database_servers, journal_reach, next_steps, readiness, service_checks
 from keystead.admin.status.database_servers import ServerReport
+from keystead.admin.status.erasures import ErasuresReport, check_erasures, describe_erasures
 from keystead.admin.status.next_steps import Problem
 from keystead.core import emergency_mode, metrics
 from keystead.core.clocks import MAX_HOST_SKEW_MS
@@ -128,6 +129,8 @@ class StatusReport(msgspec.Struct, frozen=True):
     """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
     not_backed_up: list[str] = []
     """What a restore from this host's backups would not bring back."""
+    erasures: ErasuresReport | None = None
+    """None while keys cannot be used."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -240,6 +243,7 @@ async def _collect_status(data: Path) -> StatusReport:
         emergency_mode_until=emergency_mode_until,
         journal=journal,
         not_backed_up=coverage.list_uncovered(Path.cwd(), endpoint, automatic, regions),
+        erasures=await check_erasures(repository) if is_serving and keys is not None else None,
     )
 
 
@@ -655,6 +659,8 @@ def _print_isolation(isolation: str) -> None:
 def _print_keys_and_backups(report: StatusReport) -> None:
     console = create_console()
     console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
+    for line in describe_erasures(report.erasures):
+        console.print(line)
     if report.journal is not None:
         console.print(f"journal    {journal_reach.describe_journal_reach(report.journal)}")
     backup = full_status.describe_backup(report.backup, HostClock().now())

@@ -11,6 +11,9 @@ from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
 
 UNSET_TIMESTAMP: Final = 0
+MISSING_BACKUP_REASON: Final = (
+    "there is no backup that was begun after the last rewrap and does not need the old domain keys"
+)
 
 
 @unique
@@ -200,9 +203,7 @@ def list_reasons_to_keep_old_keys(
         f"the old domain keys must be retired for {_round_up_to_seconds(due - now)} s more": rotation.stage
         is RotationStage.RETIRED
         and now < due,
-        "there is no backup that was begun after the last rewrap and does not need the old domain keys": not (
-            rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)
-        ),
+        MISSING_BACKUP_REASON: not (rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)),
         f"replicas of the database may lack rewrapped keys: {', '.join(replicas_behind)}": bool(replicas_behind),
     }
     return tuple([reason for reason, applies in conditions.items() if applies])

@@ -1,0 +1,155 @@
+"""``keystead shred finish``. It keeps no state: the rotation and the receipts show where it has to continue."""
+
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.domain import documents, files, shred_receipts, signing
+from keystead.admin.erasure import copies, drop
+from keystead.admin.erasure.survey import Erasure, find_erasures
+from keystead.client.output_file import create_output_file
+from keystead.core.domain.change_preview import format_module_name
+from keystead.core.domain.state import DomainState
+from keystead.core.keys import receipt as receipts
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+
+_MAX_ROTATIONS: Final = 2
+"""A rotation that is already running may have rewrapped a key before it was shredded."""
+# The modules have one type of error for all reasons to refuse a receipt.
+_NEEDS_DROP_REASON: Final = "an old domain key has not been destroyed"
+_NO_MATERIAL_REASON: Final = "never had any material"
+
+
+class WrittenReceipt(msgspec.Struct, frozen=True):
+    """A receipt that this run has written."""
+
+    key: str
+    names: Sequence[str]
+    file: str
+    status: str
+    dropped_in_version: int
+
+
+class FinishReport(msgspec.Struct):
+    """The output of ``keystead shred finish --json``."""
+
+    receipts: list[WrittenReceipt] = []
+    backups: list[copies.RetainedBackup] = []
+    waiting_for: list[str] = []
+
+
+def finish_erasures(data: Path, key: Path | None, output: Path, *, confirmed: bool, wait: bool, as_json: bool) -> int:
+    """Take all erasures to their receipts; return WAITING if one is not final. Raises OperatorError."""
+    documents.read_domain(documents.DomainDocumentLocation(data=data))
+    operator = signing.load_human_operator_key(data, key)
+    options = drop.Options(data=data.resolve(), operator=operator, confirmed=confirmed, wait=wait)
+    output = output.resolve()
+    output.mkdir(parents=True, exist_ok=True)
+    documents.enter_data_directory(options.data)
+    with redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
+        report = _advance_erasures(options, output)
+    if report.receipts:
+        last_drop = max(receipt.dropped_in_version for receipt in report.receipts)
+        report.backups = copies.read_retained_backups(options.data, last_drop)
+    _print_report(report, output, as_json=as_json)
+    return ExitStatus.WAITING if report.waiting_for else ExitStatus.DONE
+
+
+def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
+    report = FinishReport()
+    survey = drop.query_database(find_erasures)
+    remaining = _write_receipts(options, survey.erasures, output, report)
+    obstacle = ""
+    for _ in range(_MAX_ROTATIONS):
+        # A deleted key is no reason for a drop while its owner may still want it back.
+        due = [erasure for erasure in remaining if not erasure.reversible_until]
+        if not due or (obstacle := drop.rotate_and_drop(options, due)):
+            break
+        remaining = _write_receipts(options, remaining, output, report)
+    if remaining:
+        print_message("these erasures are not final:", *map(Erasure.describe, remaining))
+        if all(erasure.reversible_until for erasure in remaining):
+            obstacle = "wait until the deleted keys can no longer be undeleted, or have their owners shred them"
+        report.waiting_for.append(obstacle or "another rotation is needed")
+    if survey.unidentified:
+        report.waiting_for.append(f"the records of {survey.unidentified} erased keys are damaged, or have just changed")
+    return report
+
+
+def _write_receipts(
+    options: drop.Options, erasures: Sequence[Erasure], output: Path, report: FinishReport
+) -> list[Erasure]:
+    """Write the missing receipts that the modules sign, and return the erasures that need a drop first."""
+    domain = documents.read_domain(documents.DomainDocumentLocation(data=options.data))
+    history = shred_receipts.index_states_by_hash(domain)
+    remaining = []
+    for erasure in erasures:
+        file = output / f"{erasure.key}{shred_receipts.RECEIPT_SUFFIX}"
+        is_complete = has_complete_receipt(file, history)
+        if erasure.is_recoverable(domain.state):
+            remaining.append(erasure)
+        elif not is_complete:
+            refusal = _write_receipt(options, domain.state, erasure, file, report)
+            if _NEEDS_DROP_REASON in refusal:
+                remaining.append(erasure)
+            elif _NO_MATERIAL_REASON in refusal:
+                print_message(f"{erasure.describe()} never had key material here, so it gets no receipt")
+            elif refusal:
+                report.waiting_for.append(f"{erasure.describe()}: {refusal}")
+    return remaining
+
+
+def has_complete_receipt(file: Path, history: Mapping[bytes, DomainState]) -> bool:
+    """Return whether the file proves its key's erasure; raises ForbiddenError if it is anything but its receipt."""
+    if not file.exists():
+        return False
+    advice = "move it away, or choose another directory with --output"
+    try:
+        body = receipts.verify_receipt(files.read_document(file), history)
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(f"{file} is not a receipt of this domain: {refusal}", advice) from None
+    if body.key_id != file.stem:
+        raise errors.ForbiddenError(f"{file} is the receipt of another key, {body.key_id}", advice)
+    return not body.sealing_keys_that_may_still_exist
+
+
+def _write_receipt(
+    options: drop.Options, state: DomainState, erasure: Erasure, file: Path, report: FinishReport
+) -> str:
+    """Return why the modules sign no receipt yet; empty if it is written."""
+    try:
+        encoded, signatures = shred_receipts.sign_receipt(state, options.operator, erasure.key)
+    except errors.ForbiddenError as error:
+        if not isinstance(error.__cause__, errors.NotShredded):
+            raise
+        return str(error.__cause__)
+    with create_output_file(file, overwrite=True, advice="") as target:
+        target.write(receipts.encode_receipt(encoded, signatures))
+    body = receipts.RECEIPT_BODY_CODEC.decode(encoded)
+    holders = [format_module_name(holder.module, state) for holder in body.sealing_keys_that_may_still_exist]
+    version = max(key.dropped_version for material in body.materials for key in material.domain_keys)
+    status = "SHRED_PENDING" if holders else "SHRED_COMPLETE"
+    report.receipts.append(WrittenReceipt(erasure.key, erasure.names, str(file), status, version))
+    advice = f"record that the old sealing keys of {', '.join(holders)} are destroyed; see docs/how-to/shred-a-key.md"
+    if holders and advice not in report.waiting_for:
+        report.waiting_for.append(advice)
+    return ""
+
+
+def _print_report(report: FinishReport, output: Path, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+    else:
+        for receipt in report.receipts:
+            print_lines(f"{', '.join(receipt.names) or receipt.key}  {receipt.status}  {receipt.file}")
+    if report.receipts:
+        print_message(*copies.describe_backups(report.backups))
+    if report.waiting_for:
+        print_message("run this command again after these steps:", *report.waiting_for)
+    elif not report.receipts:
+        print_message(f"no erasure is pending, and {output} lacks no receipt")

@@ -1,0 +1,70 @@
+"""Says which backups still hold erased keys, and which secrets a drop replaces."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from keystead.backup.state import continuous_files
+from keystead.core.backup.catalog import DAY_MS
+from keystead.core.domain.backup_secrets import list_modules
+from keystead.core.domain.state import DomainState, MemberRole, RootSlotKind
+from keystead.host.service_names import ROOT_SECRET_FILE_PATTERN
+from keystead.output.formatting import format_time
+
+
+class RetainedBackup(msgspec.Struct, frozen=True):
+    """An automatic backup from before a drop. With the continuous backup, it also holds keys that are younger."""
+
+    file: str
+    until: str
+    newer_backups_needed: int
+    """It is kept beyond ``until`` while these are missing."""
+    needs_drill: bool
+    """Whether it is for a removed recovery key, whose last backup is kept until a drill succeeds."""
+
+
+def read_retained_backups(data: Path, drop_version: int) -> list[RetainedBackup]:
+    """Return this host's automatic backups from before a domain version."""
+    catalog, policy = continuous_files.read_catalog(data), continuous_files.read_policy(data)
+    if catalog is None or policy is None:
+        return []
+    retained = []
+    for number, entry in enumerate(catalog.entries, 1):
+        if entry.domain_version < drop_version:
+            newer = sum(later.is_usable for later in catalog.entries[number:])
+            backup = RetainedBackup(
+                file=f"{entry.stream_id}/{entry.name}",
+                until=format_time(entry.taken + policy.keep_days * DAY_MS),
+                newer_backups_needed=max(0, policy.keep - newer),
+                needs_drill=not set(entry.recipients) <= set(policy.recipients),
+            )
+            retained.append(backup)
+    return retained
+
+
+def describe_backups(backups: Sequence[RetainedBackup]) -> list[str]:
+    """Return the lines of a message about the copies that outlast the drop."""
+    lines = ["with the root secrets of their time, these copies still hold the keys:"]
+    for backup in backups:
+        line = f"{backup.file}, until {backup.until}"
+        if backup.newer_backups_needed:
+            line += f", and until {backup.newer_backups_needed} more backups are taken"
+        if backup.needs_drill:
+            line += ", and until the new recovery key has passed a drill"
+        lines.append(line)
+    return [
+        *lines,
+        "any earlier backup files, disk snapshots, and backups of other hosts or targets, until they are deleted",
+    ]
+
+
+def describe_replaced_secrets(state: DomainState) -> list[str]:
+    """Return the lines of a message about what the operators must renew after a drop."""
+    lines = ["the drop replaces the modules' root secrets"]
+    if names := [module.name for module in list_modules(state, RootSlotKind.FILE, state.version)]:
+        files = f"the {ROOT_SECRET_FILE_PATTERN} files of {', '.join(names)}"
+        lines.append(f"if you keep a separate copy of {files}, copy them again afterwards, and destroy the old copy")
+    if names := [member.name for member in state.members if member.role is MemberRole.RECOVERY]:
+        lines.append(f"renew the sealing key of {', '.join(names)} afterwards; see docs/how-to/disaster-recovery.md")
+    return lines

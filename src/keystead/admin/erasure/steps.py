@@ -1,0 +1,44 @@
+"""Decides what an erasure needs next from the domain key rotation. The coordinator and the modules enforce it."""
+
+from enum import Enum, auto
+
+from keystead.core.domain.quorum import RequestKind, require_quorum
+from keystead.core.domain.state import DomainState
+from keystead.core.domain_key_rotation.rotation import FINAL_STAGES, MISSING_BACKUP_REASON, RotationStage
+from keystead.core.protocols.coordination import RotationStatus
+from keystead.errors import QuorumNotMet
+from keystead.identifiers import OperatorId
+
+
+class Step(Enum):
+    """The next step towards the drop."""
+
+    BEGIN = auto()
+    RESUME = auto()
+    REPAIR = auto()
+    WAIT = auto()
+    BACK_UP = auto()
+    DROP = auto()
+
+
+def choose_step(status: RotationStatus) -> Step:
+    """Return the next step for the latest rotation."""
+    if not status.number or RotationStage[status.stage.upper()] in FINAL_STAGES:
+        return Step.BEGIN
+    applies = {
+        Step.RESUME: status.paused,
+        Step.REPAIR: status.trouble,
+        Step.WAIT: RotationStage[status.stage.upper()] is not RotationStage.RETIRED,
+        Step.BACK_UP: MISSING_BACKUP_REASON in status.obstacles,
+        Step.DROP: not status.obstacles,
+    }
+    return next((step for step, is_next in applies.items() if is_next), Step.WAIT)
+
+
+def is_quorum_for_drop(state: DomainState, operator: OperatorId) -> bool:
+    """Return whether this operator alone may drop a domain key."""
+    try:
+        require_quorum(state.rules.get_rule(RequestKind.DROP_DOMAIN_KEY), {operator})
+    except QuorumNotMet:
+        return False
+    return True

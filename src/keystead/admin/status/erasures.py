@@ -1,0 +1,81 @@
+"""The erasures that ``keystead status`` lists because they are not final. They fail no check."""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.erasure.survey import find_erasures
+from keystead.core.keys.shredding import are_domain_keys_destroyed, find_recipients_of_domain_keys
+from keystead.host.advice import format_command
+from keystead.identifiers import KeyId
+from keystead.persistence import ended_keys
+from keystead.persistence.database import Database
+from keystead.persistence.engine import open_database_context
+
+_MAX_INSPECTED_KEYS: Final = 500
+_MAX_PRINTED_KEYS: Final = 10
+_TIMEOUT_SECONDS: Final = 5
+
+
+class PendingErasure(msgspec.Struct, frozen=True):
+    """A shredded or deleted key whose material may still be decrypted."""
+
+    key: str
+    description: str
+
+
+class ErasuresReport(msgspec.Struct, frozen=True):
+    """The erasures in the JSON output."""
+
+    pending: list[PendingErasure]
+    unchecked: int
+    """The number of further shredded or deleted keys, which may be pending too."""
+
+
+async def check_erasures(repository: str) -> ErasuresReport | None:
+    """Return None if the database or the domain cannot be read. The working directory must be the data directory."""
+    with suppress(errors.RepositoryError, errors.OperatorError):
+        async with open_database_context(repository) as database:
+            return await _build_report(database)
+    return None
+
+
+async def _build_report(database: Database) -> ErasuresReport:
+    count = await ended_keys.count_ended_keys(database)
+    if count <= 0:
+        return ErasuresReport([], 0)
+    state = read_domain(DomainDocumentLocation(data=Path())).state
+    final: set[KeyId] = set()
+    oldest_remaining = min((key.added_version for key in state.domain_keys), default=0)
+    for dropped in sorted(state.dropped, key=lambda key: key.added_version):
+        # Copies of the material may be under any earlier domain key, so the first gap ends the certainty.
+        holders = find_recipients_of_domain_keys(state, [dropped])
+        if dropped.added_version > oldest_remaining or not are_domain_keys_destroyed([dropped], holders):
+            break
+        final.update(await ended_keys.list_keys_with_material_under(database, dropped.id))
+    try:
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            survey = await find_erasures(database, final, _MAX_INSPECTED_KEYS)
+    except (errors.Refusal, errors.PeerUnavailable, TimeoutError):
+        return ErasuresReport([], count - len(final))
+    pending = [PendingErasure(erasure.key, erasure.describe()) for erasure in survey.erasures if erasure.domain_keys]
+    return ErasuresReport(pending, survey.unidentified + len(survey.erasures) - len(pending))
+
+
+def describe_erasures(report: ErasuresReport | None) -> list[str]:
+    """Return the lines to print; none if all erasures are final."""
+    if report is None or not (report.pending or report.unchecked):
+        return []
+    unchecked = f", {report.unchecked} not checked" if report.unchecked else ""
+    lines = [
+        f"erasures   {len(report.pending)} not final yet{unchecked}; for receipts: {format_command('shred', 'finish')}"
+    ]
+    lines += [f"           {erasure.description}" for erasure in report.pending[:_MAX_PRINTED_KEYS]]
+    if len(report.pending) > _MAX_PRINTED_KEYS:
+        lines.append("           and more, which --json lists")
+    return lines

@@ -1,0 +1,209 @@
+"""``keystead shred finish``: each guard before the drop, and the receipts after it."""
+
+import io
+import json
+import re
+import shlex
+import shutil
+import sys
+from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
+
+import pytest
+
+from keystead.admin.erasure import drop
+from keystead.cli.app import run_cli
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.domain_operator import DomainOperator
+from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.service import modify_repository, running_keystead
+from tests.acceptance.shifted_clock import shift_clock
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), pytest.mark.xdist_group("erasure")]
+
+
+class Host:
+    """Runs commands in this process, next to the default data directory."""
+
+    def __init__(self, service):
+        self.service, self.folder = service, service.data.parent
+        self.operator = DomainOperator(service)
+        self.messages = ""
+
+    def run(self, line, status=ExitStatus.DONE):
+        with chdir(self.folder), redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
+            actual = run_cli(shlex.split(line))
+        self.messages = err.getvalue()
+        assert actual == status, self.messages + out.getvalue()
+        return out.getvalue()
+
+    def follow_advice(self):
+        return self.run(self.messages.rpartition(": keystead ")[2].splitlines()[0])
+
+    def change(self, line):
+        self.run(f"domain request --sign-with keystead-data/operator/operator_key {line}")
+
+    def shred(self, name):
+        self.run(f"key allow {name} shred")
+        return json.loads(self.run(f"key shred {name} --yes --json"))["id"]
+
+    def set_up_backups(self):
+        (self.folder / "target").mkdir()
+        self.run("backup setup --to target --recovery-key recovery.key")
+
+    def wait_for_sessions(self):
+        """Without the usual minute before the retirement, the services first have to renew their sessions."""
+        client = self.service.create_client()
+        wait_until(lambda: all(get_outcome(client.generate_random, NumberOfBytes=1) == "served" for _ in range(10)))
+
+    def require_no_drop(self, options, status, reason):
+        self.run(f"shred finish {options}", status)
+        assert reason in self.messages
+        assert not self.operator.state.dropped
+
+
+@contextmanager
+def running_host(folder):
+    """Yield a host without waiting periods, with the shredded key ``tenant`` and the live key ``kept``."""
+    data = folder / "keystead-data"
+    with running_keystead(data) as service:
+        service.stop()
+    configuration = data / "run" / "coordinator.toml"
+    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))
+    with running_keystead(data) as service:
+        host = Host(service)
+        host.operator.set_min_retirement_time(0)
+        host.kept = json.loads(host.run("key create kept --json"))["id"]
+        host.run("encrypt /dev/null -k kept -o kept.enc")
+        host.run("key create tenant")
+        host.tenant = host.shred("tenant")
+        yield host
+
+
+@pytest.fixture
+def host(tmp_path):
+    with running_host(tmp_path) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def ready(tmp_path_factory):
+    """Yield a host on which only the confirmation is missing. Each test undoes its changes."""
+    with running_host(tmp_path_factory.mktemp("ready")) as host:
+        host.set_up_backups()
+        host.require_no_drop("", ExitStatus.REFUSED, "did not confirm")
+        yield host
+
+
+def test_one_command_leads_to_receipts_and_to_a_backup_of_the_other_keys(host):
+    host.set_up_backups()
+    (host.folder / "raw").write_bytes(bytes(32))
+    client = host.service.create_client()
+    client.delete_imported_key_material(KeyId=host.run("key import emptied raw").strip())
+    host.shred("emptied")
+    host.shred(client.create_key(Origin="EXTERNAL")["KeyMetadata"]["KeyId"])
+    assert f"tenant ({host.tenant})" in host.run("status")
+
+    report = json.loads(host.run("shred finish --yes --json"))
+    assert sorted(receipt["names"] for receipt in report["receipts"]) == [["emptied"], ["tenant"]]
+    for receipt in report["receipts"]:
+        host.run(f"shred verify {receipt['file']}")
+    backups = json.loads(host.run("backup list --json"))
+    holding = {backup["file"] for backup in backups if host.tenant in backup["recoverable_keys"]}
+    assert holding <= {backup["file"] for backup in report["backups"]} < {backup["file"] for backup in backups}
+    host.run("backup drill --recovery-key recovery.key")
+    host.wait_for_sessions()
+    host.run("decrypt kept.enc -o kept")
+    assert json.loads(host.run("status --json"))["erasures"]["pending"] == []
+
+    assert host.run("shred finish --yes") == ""
+    assert host.operator.read_rotation_status().number == 1
+    shutil.copy(*(receipt["file"] for receipt in report["receipts"]))
+    host.run("shred finish", ExitStatus.REFUSED)
+
+
+def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkeypatch):
+    terminal = io.StringIO("no\n")
+    terminal.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdin", terminal)
+    ready.require_no_drop("", ExitStatus.REFUSED, "Type yes")
+    shown = ready.messages.partition("Type yes")[0]
+    assert all(text in shown for text in (f"tenant ({ready.tenant})", "root-slot", ".age, until 20"))
+    assert ready.kept not in shown
+
+
+def test_the_retirement_period_is_not_skipped(ready):
+    ready.operator.set_min_retirement_time(3_600_000)
+    ready.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "must be retired for")
+    ready.operator.set_min_retirement_time(0)
+
+
+def test_a_paused_rotation_stays_paused(ready):
+    ready.run("rotation pause")
+    ready.require_no_drop("--yes", ExitStatus.WAITING, "paused")
+    ready.follow_advice()
+
+
+def test_a_rollback_during_the_question_stops_the_drop(ready, monkeypatch):
+    def roll_back(_question):
+        modify_repository(ready.service.data, ("INSERT INTO rolled_back_keys (key_id) VALUES (?)", (ready.kept,)))
+        return True
+
+    monkeypatch.setattr(drop, "confirm", roll_back)
+    ready.require_no_drop("", ExitStatus.REFUSED, ready.kept)
+    modify_repository(ready.service.data, ("DELETE FROM rolled_back_keys", ()))
+
+
+def test_a_key_that_no_module_confirms_as_erased_stops_the_drop(ready):
+    statement = "UPDATE key_tokens SET domain_key = ? WHERE key_id = ?"
+    leave_behind = "INSERT INTO keys_left_behind SELECT ?, key_id, head_hash FROM keys WHERE key_id = ?"
+    old, new = ((key.id, ready.kept) for key in ready.operator.state.domain_keys)
+    modify_repository(ready.service.data, (leave_behind, old), (statement, old))
+    ready.require_no_drop("--yes", ExitStatus.REFUSED, f"confirms as shredded or deleted: {ready.kept}")
+    undo = "DELETE FROM keys_left_behind WHERE domain_key = ? AND key_id = ?"
+    modify_repository(ready.service.data, (statement, new), (undo, old))
+
+
+def test_another_file_is_not_replaced_by_a_receipt(ready, tmp_path):
+    (tmp_path / f"{ready.tenant}.receipt").write_text("from another region")
+    ready.require_no_drop(f"--yes -o {tmp_path}", ExitStatus.REFUSED, "not a receipt of this domain")
+
+
+def test_the_command_stops_for_a_backup_and_a_quorum_and_then_continues(host):
+    host.run("operator keygen ada")
+    host.change("add-operator ada ada.pub --permission govern")
+    routine = " ".join(f"--rule '{kind}-domain-key=1 of (operator, coordinator)'" for kind in ("add", "retire"))
+    host.change(f"--sign-with ada change-rules --constitutional '2 of (ada, operator)' {routine}")
+    host.require_no_drop("--yes", ExitStatus.WAITING, "needs a new backup")
+    (host.folder / "TARGET").mkdir()
+    host.follow_advice()
+    host.require_no_drop("--yes", ExitStatus.WAITING, "a quorum must sign")
+    host.change(f"--sign-with ada {host.messages.rpartition('keystead domain request ')[2]}")
+    assert "tenant  SHRED_COMPLETE" in host.run("shred finish")
+    assert "erasures" not in host.run("status")
+
+
+def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(host):
+    host.require_no_drop("--yes", ExitStatus.WAITING, "needs a new backup")
+    host.set_up_backups()
+    host.wait_for_sessions()
+    host.shred("kept")
+    assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
+
+
+@pytest.mark.real_processes
+def test_a_key_that_can_be_undeleted_starts_no_rotation(tmp_path, monkeypatch):
+    data = tmp_path / "keystead-data"
+    with running_keystead(data) as service:
+        Host(service).run("key create old")
+        Host(service).run("key delete old --days 7")
+    with running_keystead(data, environment=shift_clock(tmp_path / "clock", 8 * 86400, monkeypatch)) as service:
+        wait_until(lambda: "keys_ended" in service.read_logs())
+        host = Host(service)
+        host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "can be undeleted until")
+        assert host.operator.read_rotation_status().number == 0
+
+
+def test_a_failed_backup_stops_the_drop(host):
+    host.set_up_backups()
+    (host.folder / "target").rename(host.folder / "unmounted")
+    host.require_no_drop("--yes", ExitStatus.FAILED, "backup")
