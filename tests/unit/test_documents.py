@@ -155,6 +155,15 @@ def test_the_paths_in_the_code_walkthroughs_exist(document, title):
     assert [name for name in named if not any((root / name).exists() for root in roots)] == []
 
 
+@pytest.mark.parametrize(("column", "directory"), [(1, "src/keystead"), (3, "tests")])
+def test_the_files_and_tests_on_the_page_for_auditors_exist(column: int, directory: str) -> None:
+    page = (ROOT / "docs" / "explanation" / "auditing-the-code.md").read_text()
+    cells = [row.split("|")[column] for row in page.splitlines() if row.startswith("| `")]
+    named = re.findall(r"`([^`]+)`", " ".join(cells))
+    assert named
+    assert [name for name in named if not (ROOT / directory / name).exists()] == []
+
+
 def test_the_architecture_page_names_the_code_of_each_service():
     """Since operators know some services by other names."""
     section = (ROOT / "ARCHITECTURE.md").read_text().partition("\n## Source tree")[2].partition("\n## ")[0]
