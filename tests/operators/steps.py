@@ -281,7 +281,18 @@ class History:
         self.work()
 
     def roll_back_key(self) -> None:
-        was_automatic = self.is_automatic
+        self._undo_revocation()
+        assert self.operator.follow_first_advice()
+        with self.stopped():
+            self.host.may_have_rolled_back_keys = False
+
+    def accept_rolled_back_key(self) -> None:
+        self._undo_revocation()
+        self.operator.enter("keystead repository accept-loss")
+        self.host.may_have_rolled_back_keys = False
+        assert any(b"repository-accept-loss" in file.read_bytes() for file in self.host.data.glob("auth*/trail-*/*"))
+
+    def _undo_revocation(self) -> None:
         blob = self.encrypt()
         key = self.keys[blob]
         (row,) = query_repository(self.host.data, "SELECT head, head_hash FROM keys WHERE key_id = ?", key)
@@ -291,10 +302,6 @@ class History:
             self.host.may_have_rolled_back_keys = True
         wait_until(lambda: "keys_rolled_back" in self.host.read_log())
         assert self.host.try_to_decrypt([blob]) != {blob: READABLE}
-        assert self.operator.follow_first_advice()
-        self.host.may_have_rolled_back_keys = False
-        trails = self.host.data.glob("auth*/trail-*/*")
-        assert was_automatic or any(b"repository-accept-loss" in file.read_bytes() for file in trails)
 
 
 def _overwrite(file: Path) -> None:
@@ -304,7 +311,7 @@ def _overwrite(file: Path) -> None:
 STEPS = (
     *("work", "back_up", "rotate", "rotate_and_drop", "change_members", "revert_host", "fail_over", "lose_host"),
     *("crash", "leave_changes_uncommitted", "step_clock", "idle_for_a_week", "damage_target", "empty_target"),
-    *("replace_target_disk", "roll_back_key", "change_target", "set_up_again"),
+    *("replace_target_disk", "roll_back_key", "accept_rolled_back_key", "change_target", "set_up_again"),
     # On PostgreSQL, a copy of the data directory would share the database.
     *(() if ON_POSTGRESQL else ("clone",)),
 )

@@ -50,7 +50,7 @@ def play(operator, random, setup, steps):
 
 
 def test_automatic_backups_restore_after_a_rolled_back_key_is_released(operator):
-    play(operator, Random(0), AUTOMATIC_BACKUPS, ["roll_back_key"])
+    play(operator, Random(0), AUTOMATIC_BACKUPS, ["roll_back_key", "accept_rolled_back_key"])
 
 
 def test_the_full_backup_that_the_continuous_backup_advises_restores(operator):
@@ -85,7 +85,7 @@ def test_a_target_that_has_lost_everything_gets_a_new_full_backup(operator, step
         (AUTOMATIC_BACKUPS, "add_recovery_key"),
         (AUTOMATIC_BACKUPS, "change_target work"),
         (AUTOMATIC_BACKUPS, "set_up_again"),
-        (AUTOMATIC_BACKUPS, "roll_back_key"),
+        (AUTOMATIC_BACKUPS, "accept_rolled_back_key"),
         (f"{AUTOMATIC_BACKUPS} --keep 1 --keep-days 0", "back_up change_members"),
         (MANUAL_BACKUPS, "change_target work"),
         (MANUAL_BACKUPS, "work idle_for_a_week replace_target_disk"),

@@ -138,7 +138,7 @@ def replay_changes_and_find_losses(
         replaced = contents.read_installation_keys(against)
     database, *reported = contents.read_database(copy / SQLITE_FILE, summary.manifest.taken)
     known += reported
-    omissions = RestoredKeys(database, known + replaced[1:]).find_omissions(known + replaced)
+    omissions = RestoredKeys(database, known + replaced[1:]).find_omissions([database, *known, *replaced])
     return replace(summary, lost=(*lost, *omissions.describe(), *omissions.describe_uncertain()))
 
 

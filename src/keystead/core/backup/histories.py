@@ -58,7 +58,10 @@ def list_differences(result: HostHistory, other: HostHistory) -> list[str]:
 
 
 def _compare_keys(result: HostHistory, other: HostHistory) -> Omissions:
-    return result.keys.find_omissions([other.keys.database, *other.keys.entries])
+    found = result.keys.find_omissions([other.keys.database, *other.keys.entries])
+    # A key that the other one has lost itself is no reason to prefer it.
+    lost = set(other.keys.database.blocked)
+    return Omissions({material for material in found.material if material[0] not in lost}, found.changed_keys - lost)
 
 
 def choose_history(histories: Mapping[str, HostHistory]) -> str | None:

@@ -43,6 +43,8 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """In an entry, only those that change more than a key's last use or domain key."""
     tokens: Sequence[Token] = ()
     destroyed: Sequence[Material] = ()
+    blocked: Sequence[str] = ()
+    """Keys that a coordinator had found missing from this database, or rolled back."""
 
 
 class Omissions(msgspec.Struct, frozen=True):
@@ -144,12 +146,15 @@ class RestoredKeys:
     def find_omissions(self, inventories: Iterable[Inventory]) -> Omissions:
         """Return what these inventories have and the result lacks, unless its destruction is on record."""
         found = Omissions()
+        rolled_back = self.key_ids.intersection(self.database.blocked)
         for inventory in inventories:
-            absent = {(key_id, WHOLE_KEY) for key_id in inventory.key_ids if key_id not in self.key_ids}
+            absent = {
+                (key_id, WHOLE_KEY) for key_id in (*inventory.key_ids, *inventory.blocked) if key_id not in self.key_ids
+            }
             # A key can come back after its destruction, as a new replica or by a quorum.
             found.material.update(absent - self._destroyed if self.follows(inventory) else absent)
             changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if key_id in self.key_ids}
-            found.changed_keys.update(changed)
+            found.changed_keys.update(changed, rolled_back.intersection(inventory.key_ids))
             for token in inventory.tokens:
                 if self._is_alive(token.key_id):
                     is_new = inventory.previous is not None and token.key_id in changed

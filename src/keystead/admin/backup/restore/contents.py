@@ -58,11 +58,10 @@ def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool
     records = [(key_id, to_fingerprint(digest)) for key_id, digest in connection.execute(_SELECT_RECORDS)]
     tokens = [build_token(*row) for row in connection.execute(_SELECT_TOKENS)]
     key_ids = [key_id for key_id, _ in records]
-    yield Inventory(checkpoint=checkpoint, time=time, key_ids=key_ids, records=records, tokens=tokens)
+    rows = connection.execute("SELECT key_id FROM rolled_back_keys") if "rolled_back_keys" in tables else ()
+    blocked = [key_id for (key_id,) in rows]
+    yield Inventory(checkpoint=checkpoint, time=time, key_ids=key_ids, records=records, tokens=tokens, blocked=blocked)
     yield from entries
-    if "rolled_back_keys" in tables:
-        blocked = [key_id for (key_id,) in connection.execute("SELECT key_id FROM rolled_back_keys")]
-        yield Inventory(checkpoint=checkpoint, time=time, key_ids=blocked)
     if "journal" in tables:
         changes = connection.execute("SELECT content FROM lost_changes WHERE recovered = 0").fetchall()
         if with_pending:

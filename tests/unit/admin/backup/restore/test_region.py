@@ -153,10 +153,11 @@ def test_a_key_that_later_backups_lack_is_a_gap_until_its_loss_is_accepted(site,
     assert site.restore()["left_out"] == [f"key {key}"]
 
 
-def test_a_key_that_only_the_coordinator_remembers_is_a_gap(site, host):
-    host.execute("INSERT INTO rolled_back_keys VALUES ('gone')")
+def test_keys_that_the_coordinator_has_blocked_are_gaps(site, host):
+    host.execute("INSERT INTO rolled_back_keys VALUES ('gone'), (?)", host.first_key)
     host.back_up()
-    assert list_lacking(site.restore(status=REFUSED)) == ["key gone"]
+    host.copy("second").set_up()
+    assert list_lacking(site.restore(status=REFUSED)) == ["key gone", f"a change of key {host.first_key}"]
 
 
 def test_a_key_that_a_quorum_discarded_is_no_gap(site, host):
