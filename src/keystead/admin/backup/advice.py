@@ -116,16 +116,6 @@ def suggest_proved_backup(data: Path) -> str:
     return format_setup_command(data)
 
 
-def suggest_fetching_keys(data: Path) -> str:
-    """Return how to put missing or rolled-back keys back."""
-    with suppress(OSError):
-        if read_policy(data) is None:
-            return "fetch the current rows from an encrypted backup if there is one"
-    return (
-        f"fetch the current rows with {format_command('backup', 'fetch', '--recovery-key', 'recovery.key', data=data)}"
-    )
-
-
 def suggest_automatic_backups(data: Path) -> None:
     """Print the way to encrypted backups."""
     print_message(f"for a backup that is encrypted and tested: {suggest_proved_backup(data)}")

@@ -70,6 +70,16 @@ def prove_backup(directory: Path, domain: str) -> ProofResult:
     return ProofResult(proof, problem, output.opened, output.external, output.closed, output.unreadable, destroyed)
 
 
+def fail_if_incomplete(result: ProofResult, database: Path) -> ProofResult:
+    """Keep a backup that is known to lack keys from displacing those that have them; raises RepositoryUnavailable."""
+    with sqlite.open_read_only(database) as connection:
+        blocked = [key_id for (key_id,) in connection.execute("SELECT key_id FROM rolled_back_keys")]
+    if not blocked or result.proof is Proof.FAILED:
+        return result
+    problem = f"{len(blocked)} of its keys are missing or rolled back, such as {', '.join(blocked[:_MAX_NAMED_KEYS])}"
+    return msgspec.structs.replace(result, proof=Proof.FAILED, problem=problem)
+
+
 def _find_damaged_secret(directory: Path) -> str:
     """Return which secret of the other services is unusable; empty if none is."""
     for name, service in OWNERS_OF_ENCRYPTED_FILES.items():

@@ -13,7 +13,7 @@ from typing import IO, Final, NamedTuple
 
 import msgspec
 
-from keystead.admin.backup.proof import ProofResult, prove_backup
+from keystead.admin.backup.proof import ProofResult, fail_if_incomplete, prove_backup
 from keystead.admin.backup.settings.predecessors import read_predecessors
 from keystead.backup.full import archive, create, encrypted_file, recovery_keys
 from keystead.backup.full.recovery_keys import WriterKeys
@@ -86,7 +86,7 @@ def encrypt_and_prove(
     copy.database.unlink()  # makes room for the copy that is tested
     with create_scratch(file.parent) as tested, file.open("rb") as stored:
         encrypted_file.unpack_file(iter(partial(stored.read, _PIECE_BYTES), b""), opened, *tested)
-        result = prove_backup(tested.directory, manifest.domain)
+        result = fail_if_incomplete(prove_backup(tested.directory, manifest.domain), tested.database)
     entry = BackupEntry(
         id=manifest.id,
         stream_id="" if start is None else derive_stream_id(start.stream_key),

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
-from keystead.admin.backup.advice import format_backup_command, suggest_fetching_keys
+from keystead.admin.backup.advice import format_backup_command
 from keystead.admin.repository import destructions, recovery_safeguards
 from keystead.admin.repository.module_restarts import describe_module_restarts
 from keystead.admin.status.next_steps import Problem
@@ -33,6 +33,7 @@ from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines,
 from keystead.identifiers import KeyId, key_id_from_arn
 from keystead.output.formatting import format_command, format_time
 from keystead.persistence import lost_changes, rolled_back_keys, sqlite
+from keystead.persistence.backups import read_last_test
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.journal import SqlJournal
@@ -61,10 +62,16 @@ class LossReport(msgspec.Struct, frozen=True):
     """Single keys whose rows were replaced by older ones or deleted."""
 
 
-def _describe_rolled_back_keys(keys: Sequence[KeyId], data: Path) -> Problem:
+async def _check_for_rolled_back_keys(data: Path, database: Database) -> Problem | None:
+    keys = await rolled_back_keys.list_keys(database)
+    if not keys:
+        return None
     others = f" and {len(keys) - 1} more" if keys[1:] else ""
     subject, pronoun = ("These keys", "their") if others else ("This key", "its")
-    repair = suggest_fetching_keys(data)
+    repair = f"restore a backup that has {pronoun} newest rows"
+    if await read_last_test(database):  # only encrypted backups are tested
+        command = format_command("backup", "fetch", "--recovery-key", "recovery.key", data=data)
+        repair = f"fetch {pronoun} newest rows with {command}"
     return Problem(
         f"the rows of key {keys[0]}{others} were rolled back or deleted. {subject} cannot be used",
         f"{repair}, or give up {pronoun} later changes with "
@@ -89,8 +96,8 @@ async def check_for_lost_changes(database: Database, data: Path) -> list[Problem
     """
     losses = await lost_changes.summarize_losses(database) if await has_journal(database) else None
     if losses is None:
-        keys = await rolled_back_keys.list_keys(database)
-        return [_describe_rolled_back_keys(keys, data)] if keys else []
+        problem = await _check_for_rolled_back_keys(data, database)
+        return [problem] if problem else []
     next_step = f"put the changes back with {format_command('repository', 'recover', data=data)}"
     # Unreadable domain documents are reported among the warnings.
     with suppress(OperatorError):
@@ -116,8 +123,8 @@ def print_lost_changes(data: Path, *, as_json: bool) -> int:
     elif report.changes:
         alternative = _run_on_database(data, partial(_suggest_alternative_to_recovery, data))
         print_message(alternative or f"next: {format_command('repository', 'recover', data=data)}")
-    elif report.rolled_back_keys:
-        print_message(f"next: {_describe_rolled_back_keys(report.rolled_back_keys, data).next_step}")
+    elif problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data)):
+        print_message(f"next: {problem.next_step}")
     return ExitStatus.DONE
 
 
@@ -195,8 +202,7 @@ def _report_recovery(
     if recovered:
         # A continuous backup does not continue the full backups that were taken in the lost period.
         print_message(f"next: take a full backup: {format_backup_command(data)}")
-    if keys := _run_on_database(data, rolled_back_keys.list_keys):
-        problem = _describe_rolled_back_keys(keys, data)
+    if problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data)):
         raise OperatorError(f"{problem.what}, and this command cannot repair that", problem.next_step)
     return ExitStatus.DONE
 

@@ -14,7 +14,8 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     domain_digests: Sequence[bytes] = ()
     """One for each version of the domain."""
-    users_digest: bytes = b""
+    users: Mapping[str, tuple[str, bytes]] = {}
+    """The name and digest of each user, role, managed policy and issuer, by its ID in the history."""
     users_history: history.History | None = None
     revocations: Revocations = ()
     key_stores_digest: bytes = b""
@@ -34,22 +35,28 @@ def list_missing_settings(result: HostSettings, other: HostSettings) -> list[str
     """Name the changes that ``other`` has and the result lacks."""
     is_missing = {
         "a change of the domain": not set(other.domain_digests) <= set(result.domain_digests),
-        "a change of users, roles or their access": _has_other_users(result, other),
         "a change of custom key stores": (
             other.key_stores_digest not in {b"", result.key_stores_digest}
             and other.key_stores_generation >= result.key_stores_generation
         ),
     }
-    return [name for name, applies in is_missing.items() if applies]
+    return [name for name, applies in is_missing.items() if applies] + _list_other_users(result, other)
 
 
-def _has_other_users(result: HostSettings, other: HostSettings) -> bool:
-    has_other_entries = other.users_digest not in {b"", result.users_digest}
-    if not has_other_entries and set(other.revocations) <= set(result.revocations):
-        return False
-    if result.users_history is None:
-        return True
-    return not history.is_superset_of_history(result.users_history, other.users_history or history.History())
+def _list_other_users(result: HostSettings, other: HostSettings) -> list[str]:
+    own = result.users_history
+    theirs = other.users_history or history.History()
+    if not other.users or (own is not None and history.is_superset_of_history(own, theirs)):
+        return []
+    entries = {**result.users, **other.users}
+    different = {entry for entry in entries if result.users.get(entry) != other.users.get(entry)}
+    changed = history.find_fields_changed_since_fork(theirs, own or history.History())
+    if own is not None and not changed.is_unknown:
+        different &= {entry for entry, _, _ in changed.paths}
+    names = sorted(f"a change of {entries[entry][0]}" for entry in different)
+    if not set(other.revocations) <= set(result.revocations):
+        names.append("a revocation of sessions")
+    return names
 
 
 def list_differences(result: HostHistory, other: HostHistory) -> list[str]:

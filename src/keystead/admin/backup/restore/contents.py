@@ -101,8 +101,11 @@ def read_settings(data: Path) -> HostSettings:
         if users := _open_sealed_file(data, shared_store.IDENTITY_STORE_NAME):
             sealed, key = users.read_ciphertext_and_key()
             store = open_store(sealed or b"", key, StoreCodec())
-            digest = sha256(msgspec.msgpack.encode(index_entries(store), order="sorted"))
-            settings = replace(settings, users_digest=digest, users_history=store.history, revocations=store.ended)
+            entries = {
+                entry_id: (getattr(entry, "arn", entry_id), sha256(msgspec.msgpack.encode(entry, order="sorted")))
+                for entry_id, entry in index_entries(store).items()
+            }
+            settings = replace(settings, users=entries, users_history=store.history, revocations=store.ended)
     with suppress(Refusal):
         if registry := _open_sealed_file(data, shared_store.KEY_STORE_REGISTRY_NAME):
             generation = registry.parse_generation_number(registry.ciphertext)

@@ -52,7 +52,9 @@ def run_drill(
         print_report(report, as_json=as_json)
     if report.gaps or report.damaged:
         raise OperatorError(
-            "the drill failed", f"check the target; then, on its host: {format_command('backup', 'now', data=data)}"
+            "the drill failed",
+            f"check the target, and follow {format_command('status', data=data)}; "
+            f"then, on its host: {format_command('backup', 'now', data=data)}",
         )
     regions = [report, *report.regions]
     for region in regions:

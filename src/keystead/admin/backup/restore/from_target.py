@@ -39,10 +39,12 @@ def restore_from_target(
             _compare_domains(results, against.resolve())
         print_report(report, as_json=as_json)
         if report.gaps and not accepts_gap:
+            advice = "try the newest recovery key, another copy of the target, or an earlier backup with --backup"
+            if options.source.until is not None:
+                advice = "give --until a time up to which the keys are shown as complete"
             raise ForbiddenError(
                 "nothing was restored, because the result would be incomplete",
-                "use the newest recovery key, and a complete copy of the target. "
-                "To restore what is shown above, add --accept-gap",
+                f"{advice}. To restore what is shown above, add --accept-gap",
             )
         if restored is None:
             return ExitStatus.DONE

@@ -106,7 +106,8 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str
             "use another recovery key, or another copy of the target",
         )
     if survey.streams and options.source.until is not None:
-        return NotFoundError(f"{target} has no such backup from before --until", "choose a later time")
+        advice = "use the recovery key of that time, or choose a later time" if rejected else "choose a later time"
+        return NotFoundError(f"{target} has no such backup from before --until", advice)
     problem = f"there is no encrypted backup in {target}/{prefix}"
     if step := suggest_removing_delete_markers(target, options.source.s3, prefix):
         return NotFoundError(problem, step)

@@ -76,7 +76,7 @@ class RegionRestore:
         if not self._candidates:
             damage = "; ".join(f"{path}: {reason}" for path, reason in self._unpacker.damaged.items())
             raise ForbiddenError(f"every backup is damaged: {damage}", "use another copy of the target")
-        ordered = sorted(self._candidates.values(), key=lambda found: (bool(_get_stop(found)), -found.stream.end_time))
+        ordered = sorted(self._candidates.values(), key=lambda found: (bool(found.stop_reason), -found.stream.end_time))
         if len(ordered) == 1:
             return ordered[0]
         found = {candidate.stream.id: self._build_history(candidate) for candidate in ordered}
@@ -188,7 +188,7 @@ class RegionRestore:
             other = self._candidates.get(stream.id)
             if other is None:
                 yield f"{stream.path} has no intact full backup, and may have later changes"
-            elif other is not result and (reason := _get_stop(other)) and stream.end_time > result.stream.end_time:
+            elif other is not result and (reason := other.stop_reason) and stream.end_time > result.stream.end_time:
                 yield f"{stream.path} may have later changes: {reason}"
             backup = self._selected[stream.id][0]
             point = Inventory(checkpoint=backup.description.checkpoint, time=backup.description.taken)
@@ -208,7 +208,14 @@ class RegionRestore:
         recorded = self._merge_predecessors(result)
         for stream in self._streams:
             if self._is_named and stream.id not in self._selected and stream.last_number > recorded.get(stream.id, -1):
-                yield f"any change of users or the domain that only {stream.path} has"
+                yield from self._list_rejected_settings(result, stream)
+
+    def _list_rejected_settings(self, result: Candidate, stream: Stream) -> list[str]:
+        other = self._unpacker.restore(stream, list(filter(self._options.is_early_enough, stream.backups)))
+        if other is None:
+            return [f"any change of users or the domain that only {stream.path} has"]
+        own, rejected = (contents.read_settings(found.scratch.directory) for found in (result, other))
+        return histories.list_missing_settings(own, rejected)
 
     def _list_newer_damage(self, result: Candidate) -> list[str]:
         unusable = dict(self._unpacker.damaged)
@@ -235,14 +242,8 @@ def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool
     return found.stream.epoch == epoch or found.number <= recorded.get(found.stream.id, -1)
 
 
-def _get_stop(candidate: Candidate) -> str | None:
-    """Return why the replay ended before the stream does, if it did."""
-    changes = candidate.summary.changes
-    return None if changes is None else changes.stopped_by
-
-
 def _list_failures(result: Candidate, proof: ProofResult) -> Iterator[str]:
-    if reason := _get_stop(result):
+    if reason := result.stop_reason:
         errors = {} if result.stream.directory is None else result.stream.directory.errors
         yield "; ".join([reason, *(str(error) for name, error in errors.items() if name in reason)])
     yield from (f"key {key_id} does not open" for key_id in proof.unreadable)

@@ -33,6 +33,11 @@ class Candidate(NamedTuple):
     inventories: list[Inventory]
     """The first is that of its rows."""
 
+    @property
+    def stop_reason(self) -> str | None:
+        """Why the replay ended before the stream does, if it did."""
+        return None if self.summary.changes is None else self.summary.changes.stopped_by
+
 
 class Evidence(NamedTuple):
     """An inventory, and where in the target it is from."""
@@ -58,21 +63,30 @@ class Unpacker:
 
     def restore(self, stream: Stream, backups: Sequence[FoundBackup]) -> Candidate | None:
         """Unpack the first intact one of these backups, and apply the stream's later changes."""
+        first = None
         for backup in backups:
-            print_message(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")
             with ExitStack() as attempt:
-                scratch = attempt.enter_context(self._create_scratch())
-                summary = self.unpack(backup, scratch)
-                if summary is None:
+                found = self._restore_backup(stream, backup, attempt.enter_context(self._create_scratch()))
+                if found is None or (first is not None and found.inventories[0].blocked):
                     continue
                 self._stack.push(attempt.pop_all())
-            if stream.directory is None or stream.last_segment is None:
-                return Candidate(stream, backup, scratch, summary, self._inventories[backup.path])
+            first = first or found
+            # An earlier backup still has the keys that went missing from the database.
+            if not found.inventories[0].blocked:
+                is_as_far = found.inventories[0].checkpoint == first.inventories[0].checkpoint
+                return found if is_as_far and found.stop_reason is None and stream.last_segment else first
+        return first
+
+    def _restore_backup(self, stream: Stream, backup: FoundBackup, scratch: Scratch) -> Candidate | None:
+        print_message(f"decrypting {backup.path}, taken {format_time(backup.description.taken)}")
+        summary = self.unpack(backup, scratch)
+        if summary is None:
+            return None
+        inventories = self._inventories[backup.path]
+        if stream.directory is not None and stream.last_segment is not None:
             summary = commands.apply_changes(scratch.directory, summary, self._source, stream.directory)
-            return Candidate(
-                stream, backup, scratch, summary, contents.read_database(scratch.database, stream.end_time)
-            )
-        return None
+            inventories = contents.read_database(scratch.database, stream.end_time)
+        return Candidate(stream, backup, scratch, summary, inventories)
 
     def collect_evidence(self, stream: Stream) -> Iterator[Evidence]:
         """Yield all that the readable files of a stream say about keys."""

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
 
 REFUSED, USAGE = ExitStatus.REFUSED, ExitStatus.USAGE
+CHANGE_OF_ROOT = f"a change of arn:aws:iam::{backup_host.ACCOUNT}:root"
 
 
 def list_lacking(report):
@@ -155,9 +156,29 @@ def test_a_key_that_later_backups_lack_is_a_gap_until_its_loss_is_accepted(site,
 
 def test_keys_that_the_coordinator_has_blocked_are_gaps(site, host):
     host.execute("INSERT INTO rolled_back_keys VALUES ('gone'), (?)", host.first_key)
+    (earlier,) = host.stream.glob("*.age")
     host.back_up()
+    earlier.unlink()
     host.copy("second").set_up()
     assert list_lacking(site.restore(status=REFUSED)) == ["key gone", f"a change of key {host.first_key}"]
+
+
+def test_a_backup_that_lacks_a_blocked_key_fails_and_an_earlier_one_is_restored(site, host):
+    host.delete_rows(host.first_key)
+    host.execute("INSERT INTO rolled_back_keys VALUES (?)", host.first_key)
+    host.create_key()
+    host.ship()
+    assert not host.run_round(order="again")[-1].is_usable
+    assert site.restore()["opened_keys"] == 2
+
+
+def test_a_choice_names_the_users_that_only_the_other_history_has_changed(site, host):
+    copy = site.restore_host("copy").set_up()
+    copy.revoke_access_key()
+    copy.ship()
+    host.idle()
+    assert site.restore("--backup", host.stream.name)["left_out"] == [CHANGE_OF_ROOT]
+    assert site.restore("--backup", copy.stream.name)["left_out"] == []
 
 
 def test_a_key_that_a_quorum_discarded_is_no_gap(site, host):
@@ -268,7 +289,7 @@ def test_a_drill_fails_on_what_only_its_host_has(site, host):
     host.call("DisableKey", host.first_key)
     host.revoke_access_key()
     lacking = list_lacking(site.drill("--data", host.data, status=ExitStatus.FAILED))
-    assert lacking == ["a change of users, roles or their access", f"key {key}", f"a change of key {host.first_key}"]
+    assert lacking == [CHANGE_OF_ROOT, f"key {key}", f"a change of key {host.first_key}"]
     assert f"key {key}" in list_lacking(site.restore("--against", host.data, status=REFUSED))
     host.ship()
     site.drill("--data", host.data)
