@@ -26,7 +26,7 @@ from keystead.errors import KeysteadError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY, Service
+from tests.acceptance.service import REPOSITORY, Service, running_keystead
 
 pytestmark = pytest.mark.slow
 
@@ -487,3 +487,16 @@ def test_the_encoding_of_an_hmac_key_is_never_guessed(shell: Shell, client) -> N
     arn = shell.run(*command, "--encoding", "hex").strip()
     mac = client.request("GenerateMac", KeyId=arn, Message=b"m", MacAlgorithm="HMAC_SHA_256")["Mac"]
     assert b64decode(mac) == hmac.digest(PLAINTEXT[:32], b"m", "sha256")
+
+
+def test_a_file_of_another_region_leads_to_that_region(shell: Shell, tmp_path: Path, monkeypatch) -> None:
+    Path("plain").write_bytes(b"payroll")
+    with running_keystead(tmp_path / "data", "--region", "us-east-1", "--region", "eu-west-1") as regions:
+        for variable, value in regions.environment.items():
+            monkeypatch.setenv(variable, value)
+        far = ("--region", "eu-west-1")
+        shell.run("key", "create", "far", *far)
+        shell.run("encrypt", "--key", "far", "plain", "--output", "encrypted", *far)
+        decrypt = ("decrypt", "encrypted", "--output", "decrypted")
+        shell.run(*decrypt, *shell.run(*decrypt, status=ExitStatus.NOT_FOUND).split()[-2:])
+    assert Path("decrypted").read_bytes() == b"payroll"

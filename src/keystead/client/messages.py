@@ -19,6 +19,7 @@ from aws_encryption_sdk.structures import DataKey, EncryptedDataKey, MasterKeyIn
 from keystead.client.kms_client import KmsClient
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 from keystead.host.advice import format_command
+from keystead.identifiers import parse_arn
 
 _FRAME_BYTES: Final = 256 * 1024
 """Frame size. The library's default of 4 KiB is several times slower. With 2^32 frames, a message holds 1 PiB."""
@@ -151,11 +152,14 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         # The service denies access to a missing key, so that nobody can probe for the keys of other accounts.
         is_missing = error.code == "AccessDeniedException" and _MISSING_KEY_REASON in (error.message or "")
         if is_missing or error.code in {"InvalidCiphertextException", "ValidationException"}:
+            undelete = format_command("key", "undelete", arn)
+            advice = f"check --region and --profile; if the key was deleted and not shredded: {undelete}"
+            if (key := parse_arn(arn)) is not None and key.region != self._client.region:
+                advice = f"run this command with --region {key.region}"
             return NotFoundError(
                 f"cannot decrypt the data key, which names {arn}: that key does not exist in {self._client.region} "
                 f"at {self._client.endpoint}, its account denies you access, or the input is damaged",
-                f"check --region and --profile; if the key was deleted and not shredded: "
-                f"{format_command('key', 'undelete', arn)}",
+                advice,
             )
         return error
 
