@@ -17,6 +17,7 @@ import msgspec
 
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
 from keystead.admin.audit.principal_commands import get_current_trail_name
+from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.key_names import resolve_key_name
 from keystead.bootstrap.identity_trail import format_audit_trail_directory_name
@@ -86,6 +87,8 @@ class StoredTrail:
         """Whether files that may have records of the requested time have been removed."""
         self.record_count = 0
         """Number of audit records that were read."""
+        self.first_time = 0
+        """Time of the first audit record that was verified."""
         self.problem = ""
         """Why the trail is corrupt or has the wrong signer; empty if it is valid."""
         self.directory = directory
@@ -473,7 +476,7 @@ def verify_trails(
     Raises OperatorError if a trail is incomplete.
     """
     digests = frozenset(map(_parse_head_digest, heads))
-    ends = () if directories else _read_trail_checkpoints(source.data)
+    ends = () if directories else read_trail_positions(source.data)
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
     # Checking that the signer belongs to the domain needs the domain's documents. Without them, the report for a copied
     # trail only names the signer.
@@ -484,7 +487,7 @@ def verify_trails(
     for trail in trails:
         _verify_trail(trail, states)
     for end in ends:
-        _check_not_truncated(trails, end)
+        _check_not_truncated(trails, end, read_restore_point(source.data))
     if archive and not any(trail.is_archived for trail in trails):
         _report_empty_archive(trails, archive)
     reports = list(map(_build_report, trails))
@@ -591,26 +594,16 @@ def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
     return [*[before for before, _ in view.iter_verified_tokens()], view.state]
 
 
-def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
-    """Return the last recorded position in each authentication service's audit trail.
-
-    The identity store records these positions whenever it changes, so that truncation of a trail can be detected.
-    """
-    if not (data / service_names.AUTHENTICATION_SERVICE).is_dir():
-        return ()
-    from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
-
-    return read_audit_trail_positions(data)
-
-
 def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
     """Read a whole trail, and check its signer."""
-    trail.record_count = sum(1 for _ in trail.read_entries())
+    for entry in trail.read_entries():
+        trail.first_time = trail.first_time or entry.time
+        trail.record_count += 1
     if states:
         trail.check_signer(_find_allowed_signers(states, trail.name))
 
 
-def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition) -> None:
+def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition, restore: RestorePoint) -> None:
     """Mark an audit trail as truncated if it does not reach ``end``, the position recorded in the identity store.
 
     Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``.
@@ -622,8 +615,18 @@ def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition)
         if candidate.reader.module == end.operator
         or (candidate.directory and candidate.directory.name == directory_name)
     ]
-    if matching and not any(end.digest in trail.reader.found for trail in matching):
+    if not matching or any(end.digest in trail.reader.found for trail in matching):
+        return
+    if end in restore.positions:
+        # The restore began a new trail. The former one, if it was archived or copied back, must still be complete.
+        matching = [trail for trail in matching if trail.directory is None or 0 < trail.first_time < restore.time]
+    if matching:
         matching[-1].problem = matching[-1].problem or f"cut off: the register of users knows its use {end.events}"
+    else:
+        terminal.print_message(
+            f"this host was restored at {format_time(restore.time)}, and began new audit trails",
+            "earlier records were not verified: they are in the former host's archive, which --archive can include",
+        )
 
 
 def _build_report(trail: StoredTrail) -> TrailReport:

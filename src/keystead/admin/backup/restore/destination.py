@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.audit.restore_point import record_restore_point
 from keystead.backup.full.scratch import SCRATCH_PREFIX, STOP_SIGNALS, Scratch, create_temporary_directory
 from keystead.core import journal
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
@@ -43,6 +44,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             restored = work / "data"
             restored.mkdir(mode=0o700)
             yield restored
+            record_restore_point(restored)
             for region in [restored, *restored.glob(f"{REGIONS_DIRECTORY}/*")]:
                 _start_journal_epoch(region / SQLITE_FILE)
                 for path in (region / DOMAIN_DIRECTORY).iterdir():

@@ -1,0 +1,49 @@
+"""Remembers which audit trails a restore left behind, so that their absence is not taken for truncation.
+
+Whoever can forge this file can also replace the identity store next to it. See spec/identity-trail.md.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.core.identities.store import AuditTrailPosition
+from keystead.errors import OperatorError
+from keystead.host.service_names import AUTHENTICATION_SERVICE
+from keystead.host.system import HostClock, HostDisk
+
+_FILE: Final = "restore-point.json"
+
+
+class RestorePoint(msgspec.Struct, frozen=True):
+    """The time of the last restore, and the trail positions in the identity store that it brought back."""
+
+    time: int = 0
+    positions: tuple[AuditTrailPosition, ...] = ()
+
+
+def read_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
+    """Return the position that the identity store records for each authentication service; raises OperatorError."""
+    if not (data / AUTHENTICATION_SERVICE).is_dir():
+        return ()
+    from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
+
+    return read_audit_trail_positions(data)
+
+
+def record_restore_point(data: Path) -> None:
+    """Mark a data directory as just restored; raises OSError."""
+    with suppress(OperatorError):  # an unreadable identity store must not prevent the restore of the keys
+        if positions := read_trail_positions(data):
+            point = RestorePoint(HostClock().now(), positions)
+            HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
+
+
+def read_restore_point(data: Path) -> RestorePoint:
+    """Return the last restore. Without a readable record, the result excuses no missing trail."""
+    try:
+        return msgspec.json.decode(HostDisk(data / AUTHENTICATION_SERVICE).read(_FILE) or b"{}", type=RestorePoint)
+    except msgspec.DecodeError:
+        return RestorePoint()
