@@ -167,11 +167,18 @@ def install_boto3_service_model(
 
 
 @app.command("status")
-def show_host_status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_host_status(
+    *,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    check: Annotated[
+        bool, typer.Option("--check", help="For monitoring: list only what is wrong, and fail on any problem.")
+    ] = False,
+    as_json: JsonOption = False,
+) -> None:
     """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
     from keystead.admin.status.host_status import show_status
 
-    raise typer.Exit(show_status(data, as_json=as_json))
+    raise typer.Exit(show_status(data, check=check, as_json=as_json))
 
 
 @app.command("health")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.status import health, host_status, service_checks
+from keystead.admin.status import facts, health, judging, service_checks
 from keystead.host import endpoint
 from keystead.transport import monitoring
 from keystead.transport.clients import coordinator_client
@@ -63,7 +63,7 @@ def test_a_slow_service_is_not_reported_as_stopped(tmp_path: Path, listening: st
         if listening == "front end":
             front_end.listen()
         endpoint.write_endpoint_file(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
-        report = asyncio.run(host_status._collect_status(tmp_path))  # noqa: SLF001 - what is printed
+        report = judging.build_report(asyncio.run(facts.collect_facts(tmp_path)))
     expected = "the service does not run" if listening == "nothing" else "the service runs, but does not answer in time"
     assert (report.healthy, report.problems[0].what) == (False, expected)
 

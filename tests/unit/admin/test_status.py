@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.status import host_status
-from keystead.admin.status.host_status import DomainReport, ModuleReport, StatusReport
+from keystead.admin.status import facts, judging, printing, service_warnings
+from keystead.admin.status.report import DomainReport, ModuleReport, StatusReport
 from keystead.core import metrics
 from keystead.core.protocols import monitoring
 from keystead.host import service_names
@@ -38,7 +38,7 @@ def test_an_error_message_is_shown_verbatim(
         problems=[],
         warnings=[],
     )
-    host_status._print_status(report, Path())  # noqa: SLF001 - what prints
+    printing.print_status(report, Path())
     assert module.trouble in capsys.readouterr().out
 
 
@@ -50,11 +50,11 @@ def test_the_service_is_queried_at_its_listening_address(tmp_path: Path, monkeyp
         asked.append((host, port))
         return {"modules": tls}
 
-    monkeypatch.setattr(host_status, "fetch_component_health", working_parts)
+    monkeypatch.setattr(facts, "fetch_component_health", working_parts)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
     write_endpoint_file(tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1"))
-    assert asyncio.run(host_status._collect_status(tmp_path)).healthy  # noqa: SLF001 - what is printed
+    assert judging.build_report(asyncio.run(facts.collect_facts(tmp_path))).healthy
     assert asked == [("127.0.0.1", 7600)]
 
 
@@ -64,16 +64,16 @@ def test_clock_skew_that_breaks_authentication_causes_a_warning() -> None:
         metrics.HOST_CLOCK_OFFSET_METRIC.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))
     ]
     told = monitoring.MonitoringReport("", (*others, metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(600.0)))
-    (warning,) = host_status.find_clock_warnings(told)
+    (warning,) = service_warnings.find_clock_warnings(told)
     assert "that of host-c is 5 s behind, that of the database is 600 s ahead" in warning
-    assert host_status.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
+    assert service_warnings.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
 
 
 def test_the_front_end_is_queried_wherever_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under ``keystead up`` in the data directory; under a service manager where the coordinator is, too."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
-    address = host_status._find_monitoring_address  # noqa: SLF001 - what is asked
+    address = facts._find_monitoring_address  # noqa: SLF001 - what is asked
     assert address(service_names.FRONT_END_SERVICE) == "unix:run/cryptography.monitoring.sock"
     (tmp_path / "run" / "coordinator.sock").symlink_to("/run/keystead/coordinator/socket")
     assert address(service_names.FRONT_END_SERVICE) == "unix:/run/keystead/cryptography/monitoring"
@@ -86,7 +86,7 @@ def test_a_certificate_that_expires_soon_causes_a_warning() -> None:
         monitoring.MonitoringReport("", (metrics.CERTIFICATE_EXPIRY_METRIC.sample(days * day),))
         for days in (15, 14, -1)
     ]
-    warnings = [" ".join(host_status.find_certificate_warnings(one, 0)) for one in told]
+    warnings = [" ".join(service_warnings.find_certificate_warnings(one, 0)) for one in told]
     assert warnings[0] == ""
     assert "ends in 14 days" in warnings[1]
     assert "has ended" in warnings[2]
@@ -104,7 +104,7 @@ def test_other_hosts_that_need_attention_are_named() -> None:
             metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(3 * 86_400, "host-b"),
         ),
     )
-    (idle,), (ending,) = host_status.find_host_warnings(told), host_status.find_certificate_warnings(told, 0)
+    (idle,), (ending,) = service_warnings.find_host_warnings(told), service_warnings.find_certificate_warnings(told, 0)
     assert idle.startswith("host-c serves no clients")
     assert ending.startswith("the certificate of host-b ends in 3 days")
 
@@ -113,21 +113,23 @@ def test_an_outdated_identity_store_in_the_database_is_reported() -> None:
     """So is a register with the one key of version 0.2."""
     own, went_back = metrics.IDENTITY_STORE_UPGRADED_METRIC, metrics.IDENTITY_STORE_ROLLBACKS_METRIC
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
-    told.append((metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),))
-    warnings = [host_status.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told]
+    without_key = monitoring.MonitoringReport("", (metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),))
+    warnings = [
+        service_warnings.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told
+    ]
     assert warnings[0] == []
     assert "older users" in " ".join(warnings[1])
     assert "replace-keys" in " ".join(warnings[2])
-    assert "no host gives" in " ".join(warnings[3])
+    assert "no host gives" in " ".join(service_warnings.find_identity_key_warnings(without_key))
 
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
         monitoring.MonitoringReport("", (metrics.IDENTITY_SERVICE_HOSTNAMES_METRIC.sample(count),)) for count in (0, 1)
     )
-    assert "Set names" in host_status.find_host_name_warnings(without, SEPARATE_USERS_ISOLATION)[0]
-    assert host_status.find_host_name_warnings(with_names, SEPARATE_USERS_ISOLATION) == []
-    assert host_status.find_host_name_warnings(without, SHARED_USER_ISOLATION) == []
+    assert "Set names" in service_warnings.find_host_name_warnings(without, SEPARATE_USERS_ISOLATION)[0]
+    assert service_warnings.find_host_name_warnings(with_names, SEPARATE_USERS_ISOLATION) == []
+    assert service_warnings.find_host_name_warnings(without, SHARED_USER_ISOLATION) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:
@@ -149,9 +151,9 @@ def test_front_ends_of_the_first_version_are_understood() -> None:
 def test_one_failing_process_of_several_causes_a_warning() -> None:
     """The others do its work. If there is only one, the problems tell."""
     ready, waiting = monitoring.MonitoringReport("", ()), monitoring.MonitoringReport("not working: modules", ())
-    assert host_status.find_process_warnings({"cryptography": waiting}) == []
-    assert host_status.find_process_warnings({"cryptography": ready, "cryptography-2": ready}) == []
-    assert host_status.find_process_warnings(
+    assert service_warnings.find_process_warnings({"cryptography": waiting}) == []
+    assert service_warnings.find_process_warnings({"cryptography": ready, "cryptography-2": ready}) == []
+    assert service_warnings.find_process_warnings(
         {"cryptography": None, "cryptography-2": waiting, "cryptography-3": ready}
     ) == [
         "cryptography leaves its work to others: does not answer",
@@ -161,5 +163,5 @@ def test_one_failing_process_of_several_causes_a_warning() -> None:
 
 def test_adding_modules_is_advised_on_a_host_with_more_cores_than_modules() -> None:
     """Front ends follow the machine; only people add modules."""
-    assert host_status.find_module_count_warnings(1, 1) == host_status.find_module_count_warnings(4, 4) == []
-    assert "4 security modules and has 2" in host_status.find_module_count_warnings(4, 2)[0]
+    assert service_warnings.find_module_count_warnings(1, 1) == service_warnings.find_module_count_warnings(4, 4) == []
+    assert "4 security modules and has 2" in service_warnings.find_module_count_warnings(4, 2)[0]

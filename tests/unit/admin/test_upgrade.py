@@ -10,7 +10,8 @@ from threading import Event, Thread
 
 import pytest
 
-from keystead.admin.status.host_status import find_upgrade_warnings
+from keystead.admin.status.facts import query_format_levels
+from keystead.admin.status.service_warnings import find_upgrade_warnings
 from keystead.cli.app import run_cli
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Buffer, Channel, ChannelHandler
@@ -125,9 +126,11 @@ def test_finishing_an_upgrade_requires_confirmation(
 @pytest.mark.usefixtures("data")
 def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some requests are refused until then."""
-    assert asyncio.run(find_upgrade_warnings()) == ["an upgrade is not finished: see keystead upgrade status"]
+    assert find_upgrade_warnings(asyncio.run(query_format_levels())) == [
+        "an upgrade is not finished: see keystead upgrade status"
+    ]
     monkeypatch.setattr(FakeCoordinator, "level", MAX_SUPPORTED_FORMAT_LEVEL)
-    assert asyncio.run(find_upgrade_warnings()) == []
+    assert find_upgrade_warnings(asyncio.run(query_format_levels())) == []
 
 
 def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,4 +1,4 @@
-"""Lists what a production host still lacks. None of this keeps keys from being used, so it changes no exit status."""
+"""Lists what a production host still lacks. None of this keeps keys from being used, so only ``--check`` fails."""
 
 from collections.abc import Iterator
 from pathlib import Path

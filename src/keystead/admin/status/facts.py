@@ -1,0 +1,402 @@
+"""Collects what ``keystead status`` needs from the services, the database and the files of a host."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import chdir, suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.backup.advice import format_backup_command, suggest_proved_backup
+from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status
+from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.kmip import status as kmip_status
+from keystead.admin.repository.lost_changes import check_for_lost_changes
+from keystead.admin.status import journal_reach, next_steps, readiness, service_checks
+from keystead.admin.status.erasures import ErasuresReport, check_erasures
+from keystead.admin.status.next_steps import Problem
+from keystead.admin.status.report import HostReport
+from keystead.core import emergency_mode, metrics
+from keystead.core.domain.state import DomainState
+from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
+from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
+from keystead.host import builtin_database, data_directory, service_names
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
+from keystead.host.endpoint import (
+    Endpoint,
+    fetch_component_health,
+    read_endpoint_file,
+)
+from keystead.host.setup_record import read_setup_record
+from keystead.host.system import HostClock
+from keystead.identifiers import KeyId
+from keystead.output.formatting import format_time
+from keystead.persistence import emergency_switch, lost_changes, rolled_back_keys
+from keystead.persistence.database import Database
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.kmip_index import PendingObject, list_objects_pending_deletion
+from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
+from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
+from keystead.transport.monitoring import read_reports_from_processes
+from keystead.transport.unix import (
+    UnixNetwork,
+    is_listening,
+    list_worker_addresses,
+    make_worker_address,
+    parse_socket_path,
+)
+
+_QUERIED_SERVICES: Final = (
+    service_names.FRONT_END_SERVICE,
+    service_names.AUTHENTICATION_SERVICE,
+    service_names.COORDINATOR_SERVICE,
+    service_names.HOST_LINK_SERVICE,
+    service_names.DATABASE_AGENT_SERVICE,
+    service_names.KMIP_SERVICE,
+    service_names.STORAGE_SERVICE,
+    service_names.IDENTITY_SERVICE,
+    service_names.AUDIT_ARCHIVER_SERVICE,
+    service_names.EVENT_READER_SERVICE,
+)
+_COORDINATOR_ADDRESS: Final = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
+_ARCHIVER_POLL_SECONDS: Final = 0.25
+_MAX_ARCHIVER_POLLS: Final = 20
+
+
+class ServiceFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the services say about themselves. None stands for a process that gave no answer."""
+
+    components: Mapping[str, bool] = {}
+    """The front end's health check; empty if it did not respond."""
+    identity_components: Mapping[str, bool] = {}
+    processes: Mapping[str, Mapping[str, MonitoringReport | None]] = {}
+    """The monitoring reports by service, and then by process."""
+    hosts: list[HostReport] = []
+    domain: DomainStatus | None = None
+    rotation: RotationStatus | None = None
+    format_levels: FormatLevelStatus | None = None
+    slow: set[str] = set()
+    """As for ``next_steps.find_problems``."""
+    silent: list[str] = []
+    """The services whose monitoring socket accepts connections, but sent no report."""
+    unarchived_files: Mapping[str, int] = {}
+    """The number of audit files that each lagging archive or log collector lacks."""
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the front end can use keys, which it can for a while without a database primary."""
+        return bool(self.components) and all(works for name, works in self.components.items() if name != "primary")
+
+    def get_report(self, service: str) -> MonitoringReport | None:
+        """Return the report of a service's first process."""
+        return self.processes.get(service, {}).get(service)
+
+    def list_reports(self, service: str) -> list[MonitoringReport]:
+        """Return the reports of all processes of a service that have answered."""
+        return [report for report in self.processes.get(service, {}).values() if report is not None]
+
+
+class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the database contains, or else the error of reading it."""
+
+    error: RepositoryError | None = None
+    keys: int | None = None
+    key_problems: list[Problem] = []
+    rolled_back_keys: list[KeyId] = []
+    journal: journal_reach.JournalReport | None = None
+    last_backup: BackupReport | None = None
+    backup_warnings: list[str] = []
+    kmip_deletions: list[PendingObject] = []
+
+
+class BackupFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """The findings of ``admin.backup.status`` about the backups that this host takes by itself."""
+
+    continuous: continuous_status.ContinuousBackupReport | None = None
+    automatic: automatic_status.AutomaticBackupReport | None = None
+    problems: list[Problem] = []
+    warnings: list[str] = []
+    restore_warnings: list[str] = []
+    uncovered: list[str] = []
+    next_step: str = ""
+    """How to get a backup that is encrypted and tested."""
+
+
+class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """All that is known about one region of a host."""
+
+    data: Path
+    """The data directory as the operator has named it."""
+    now: int
+    endpoint: Endpoint
+    services: ServiceFacts
+    database: DatabaseFacts
+    backups: BackupFacts
+    repository: str = ""
+    domain_state: DomainState | None = None
+    domain_error: str = ""
+    further_regions: list[str] = []
+    is_further_region: bool = False
+    module_count: int = 0
+    emergency_mode_until: str = ""
+    has_units: bool = False
+    unit_problems: list[Problem] = []
+    unit_warnings: list[str] = []
+    missing_kmip_warnings: list[str] = []
+    recovery_key_warnings: list[str] = []
+    full_object_store: Path | None = None
+    missing: list[readiness.MissingItem] = []
+    declared_disk_encryption: str = ""
+    erasures: ErasuresReport | None = None
+
+
+async def collect_facts(data: Path) -> HostFacts:
+    """Examine a data directory and its services; raises OperatorError if Keystead has never been started there."""
+    endpoint = read_endpoint_file(data)
+    backup_command = format_backup_command(data)
+    recovery_key_warnings = coverage.find_recovery_key_warnings(data)
+    with chdir(data):  # the addresses of sockets are relative
+        directory = Path.cwd()
+        services = await _query_services(endpoint)
+        is_running = services.components or services.domain
+        unit_problems, unit_warnings = await service_checks.check_systemd_services() if is_running else ([], [])
+        repository = data_directory.locate_repository(Path())
+        state, domain_error = _read_domain_state()
+        try:
+            database = await _read_database(repository, data, backup_command)
+        except RepositoryError as error:
+            database = DatabaseFacts(error=error)
+        backups = await _read_backups(directory, endpoint, services, backup_command)
+        has_proved_backup = _has_proved_backup(backups.automatic, database.last_backup)
+        return HostFacts(
+            data=data,
+            now=HostClock().now(),
+            endpoint=endpoint,
+            services=services,
+            database=database,
+            backups=backups,
+            repository=repository,
+            domain_state=state,
+            domain_error=domain_error,
+            further_regions=list(data_directory.DataDirectory(directory).list_additional_regions()),
+            is_further_region=data_directory.find_shared_services_directory(directory) != directory,
+            module_count=len(service_names.read_module_list(directory)),
+            emergency_mode_until=_read_emergency_mode_expiry(repository),
+            has_units=service_checks.is_systemd_host(),
+            unit_problems=unit_problems,
+            unit_warnings=unit_warnings,
+            missing_kmip_warnings=kmip_status.find_missing_service_warnings(
+                services.get_report(service_names.AUTHENTICATION_SERVICE),
+                services.get_report(service_names.KMIP_SERVICE),
+                directory,
+                has_other_hosts=bool(services.hosts),
+            ),
+            recovery_key_warnings=recovery_key_warnings,
+            full_object_store=_find_full_object_store(directory),
+            missing=readiness.list_missing_items(directory, endpoint, has_proved_backup=has_proved_backup),
+            declared_disk_encryption=read_setup_record(directory).disk_encryption,
+            erasures=await check_erasures(repository) if services.is_serving and database.error is None else None,
+        )
+
+
+async def _query_services(endpoint: Endpoint) -> ServiceFacts:
+    domain = await _query_domain_status()
+    components = await _query_components(endpoint, endpoint.url)
+    reports = await asyncio.gather(*map(_query_processes, _QUERIED_SERVICES))
+    processes = dict(zip(_QUERIED_SERVICES, reports, strict=True))
+    first = {service: processes[service][service] for service in processes}
+    connected = _read_values(first[service_names.HOST_LINK_SERVICE], metrics.HOST_CONNECTED_METRIC.name)
+    hosts = [HostReport(name, bool(value)) for name, value in connected.items()]
+    url = urlsplit(endpoint.url)
+    return ServiceFacts(
+        components=components,
+        identity_components=await _query_components(endpoint, endpoint.identity) if endpoint.identity else {},
+        processes=processes,
+        hosts=hosts,
+        domain=domain,
+        rotation=None if domain is None else await _query_rotation_status(),
+        format_levels=await query_format_levels(),
+        slow=_find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0),
+        silent=[name for name in first if first[name] is None and is_listening(_find_monitoring_address(name))],
+        unarchived_files=await _count_unarchived_files(first[service_names.AUDIT_ARCHIVER_SERVICE]),
+    )
+
+
+async def _query_components(endpoint: Endpoint, service_url: str) -> Mapping[str, bool]:
+    url = urlsplit(service_url)
+    return await fetch_component_health(endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
+
+
+async def _query_processes(service: str) -> dict[str, MonitoringReport | None]:
+    addresses = list_worker_addresses(_find_monitoring_address(service))
+    named = {make_worker_address(service, number): address for number, address in enumerate(addresses, 1)}
+    return await read_reports_from_processes(UnixNetwork(), named)
+
+
+async def _query_first_process(service: str) -> MonitoringReport | None:
+    reports = await read_reports_from_processes(UnixNetwork(), {service: _find_monitoring_address(service)})
+    return reports[service]
+
+
+def _read_values(report: MonitoringReport | None, metric: str) -> dict[str, int]:
+    samples = () if report is None else report.samples
+    return {sample.labels[0]: int(sample.value) for sample in samples if sample.metric == metric}
+
+
+async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str, int]:
+    """Return the destinations that do not catch up within a few seconds.
+
+    One reading cannot tell: a single missing file may be on its way, or may be all that a quiet host wrote in a week.
+    """
+    metric = metrics.UNARCHIVED_AUDIT_FILES_METRIC.name
+    lagging = {name: count for name, count in _read_values(archiver, metric).items() if count}
+    for _ in range(_MAX_ARCHIVER_POLLS):
+        if not lagging or archiver is None:
+            break
+        await asyncio.sleep(_ARCHIVER_POLL_SECONDS)
+        archiver = await _query_first_process(service_names.AUDIT_ARCHIVER_SERVICE)
+        counts = lagging | _read_values(archiver, metric)
+        lagging = {name: counts[name] for name in lagging if counts[name]}
+    return lagging
+
+
+def _find_monitoring_address(service: str) -> str:
+    """Return a service's monitoring address. In production, it is derived from the coordinator socket's symlink."""
+    coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
+    if coordinator.is_symlink():
+        return f"unix:{coordinator.readlink().parent.parent / service / 'monitoring'}"
+    return service_names.format_monitoring_address(service)
+
+
+async def _query_domain_status() -> DomainStatus | None:
+    try:
+        return await fetch_status(UnixNetwork(), _COORDINATOR_ADDRESS)
+    except PeerUnavailable:
+        return None
+
+
+async def _query_rotation_status() -> RotationStatus | None:
+    try:
+        return await fetch_rotation_status(UnixNetwork(), _COORDINATOR_ADDRESS)
+    except (PeerUnavailable, Refusal):
+        return None
+
+
+async def query_format_levels() -> FormatLevelStatus | None:
+    """Ask the coordinator of the working directory about the format levels."""
+    try:
+        return await fetch_format_levels(UnixNetwork(), _COORDINATOR_ADDRESS)
+    except (PeerUnavailable, Refusal):
+        return None
+
+
+def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
+    """Return the processes that accept connections but have not responded."""
+    if domain is None:
+        return (
+            {next_steps.FRONT_END_OR_COORDINATOR_SENTINEL} if service_checks.is_keystead_running(host, port) else set()
+        )
+    if all(module.reachable for module in domain.modules):
+        return set()
+    return service_checks.find_running_modules(
+        [module.name for module in domain.modules], [other.name for other in hosts]
+    )
+
+
+def _read_domain_state() -> tuple[DomainState | None, str]:
+    try:
+        return read_domain(DomainDocumentLocation(data=Path())).state, ""
+    except OperatorError as error:
+        return None, str(error)
+
+
+async def _read_database(repository: str, data: Path, backup_command: str) -> DatabaseFacts:
+    async with open_database_context(repository) as database:
+        key_problems = list(await check_for_lost_changes(database, data))
+        last_backup = None
+        backup_warnings: list[str] = []
+        used = await list_domain_keys_used_by_metadata(database)
+        state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
+        if state is not None:
+            key_problems += [Problem(*description) for description in report_unreadable_keys(used, state)]
+            last_backup, backup_warnings = await full_status.check_last_backup(database, state, backup_command)
+        kmip_deletions: list[PendingObject] = []
+        with suppress(RepositoryError):  # must not hide the problems of the keys
+            kmip_deletions += await list_objects_pending_deletion(database)
+        return DatabaseFacts(
+            keys=await SqlKeyReader(database).count_keys(),
+            key_problems=key_problems,
+            rolled_back_keys=await _list_rolled_back_keys(database),
+            journal=await journal_reach.read_journal_reach(database, HostClock().now()),
+            last_backup=last_backup,
+            backup_warnings=backup_warnings,
+            kmip_deletions=kmip_deletions,
+        )
+
+
+async def _list_rolled_back_keys(database: Database) -> list[KeyId]:
+    """Return the single keys that are blocked; none if the whole database has lost changes too."""
+    keys = await rolled_back_keys.list_keys(database)
+    return keys if keys and await lost_changes.summarize_losses(database) is None else []
+
+
+def _read_emergency_mode_expiry(repository: str) -> str:
+    """Return when this host's emergency mode expires; empty if it is off."""
+    is_builtin = builtin_database.is_builtin_url(repository)
+    expires = emergency_switch.read_expiry(builtin_database.PUBLIC_DIRECTORY) if is_builtin else None
+    return format_time(expires) if expires and emergency_mode.is_in_force(expires, HostClock().now()) else ""
+
+
+async def _read_backups(directory: Path, endpoint: Endpoint, services: ServiceFacts, command: str) -> BackupFacts:
+    continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
+    automatic, problems, warnings = automatic_status.check_automatic_backups(directory, continuous)
+    regions = await _read_backups_of_further_regions()
+    return BackupFacts(
+        continuous=continuous,
+        automatic=automatic,
+        problems=[
+            *continuous_status.find_continuous_backup_problems(continuous, directory, command),
+            *problems,
+            *coverage.find_region_problems(directory, regions, has_automatic_backups=automatic is not None),
+        ],
+        warnings=warnings,
+        restore_warnings=continuous_status.find_continuous_backup_warnings(directory),
+        uncovered=coverage.list_uncovered(directory, endpoint, automatic, regions),
+        next_step=suggest_proved_backup(directory),
+    )
+
+
+async def read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
+    """Ask the coordinator of the working directory about its continuous backup."""
+    return continuous_status.summarize_continuous_backup(await _query_first_process(service_names.COORDINATOR_SERVICE))
+
+
+async def _read_backups_of_further_regions() -> dict[str, automatic_status.AutomaticBackupReport | None]:
+    reports = {}
+    for region in data_directory.DataDirectory(Path()).list_additional_regions():
+        with chdir(data_directory.REGIONS_DIRECTORY / region):  # the addresses of sockets are relative
+            continuous = await read_continuous_backup_status()
+            reports[region], _, _ = automatic_status.check_automatic_backups(Path.cwd(), continuous)
+    return reports
+
+
+def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None, last: BackupReport | None) -> bool:
+    """Whether a backup has passed its test. One that needs a recovery member or an HSM can only be checked."""
+    if automatic is not None:
+        return automatic.restorable
+    return last is not None and last.encrypted and bool(last.restorable and last.has_root_secrets)
+
+
+def _find_full_object_store(directory: Path) -> Path | None:
+    store = directory / OBJECT_STORE_DIRECTORY
+    if not store.is_dir():
+        return None
+    from keystead.host.object_store import get_free_capacity  # noqa: PLC0415 - slow to import, and often not needed
+
+    return None if get_free_capacity(store) > 0 else store

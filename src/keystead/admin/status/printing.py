@@ -1,0 +1,117 @@
+"""Prints the result of ``keystead status`` for people."""
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.backup.status import automatic_status, continuous_status, full_status
+from keystead.admin.status import database_servers, journal_reach
+from keystead.admin.status.erasures import describe_erasures
+from keystead.admin.status.report import StatusReport
+from keystead.host import data_directory, manual, terminal
+from keystead.host.endpoint import (
+    SEPARATE_USERS_ISOLATION,
+)
+from keystead.host.system import HostClock
+from keystead.output.formatting import create_console, create_table, format_command
+
+_UNKNOWN_VALUE_TEXT: Final = "unknown"
+
+
+def print_status(report: StatusReport, data: Path) -> None:
+    """Print the state of the host, followed by its problems and warnings."""
+    console = create_console()
+    console.print(f"service    {_describe_service(report)}")
+    console.print(f"endpoint   {report.endpoint} ({report.region})")
+    if report.identity:
+        console.print(f"identity   {report.identity}")
+    for region in report.further_regions:
+        console.print(
+            f"           and {region}: "
+            f"{format_command('status', data=data / data_directory.REGIONS_DIRECTORY / region)}"
+        )
+    _print_isolation(report.isolation)
+    if report.hosts:
+        disconnected_hosts = ", ".join(entry.name for entry in report.hosts if not entry.connected)
+        console.print(
+            "hosts      "
+            f"{len(report.hosts) + 1}"
+            f"{f', not connected: {disconnected_hosts}' if disconnected_hosts else ', all connected'}"
+        )
+    if report.database:
+        console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
+    _print_keys_and_backups(report)
+    if report.domain is None:
+        console.print("domain     unknown: the coordinator does not respond")
+        _print_advice(report)
+        return
+    in_progress = f", installing {report.domain.installing} ({report.domain.stage})" if report.domain.installing else ""
+    console.print(f"domain     version {report.domain.version}{in_progress}, id {report.domain.id[:16]}")
+    troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble]
+    console.print(f"modules    {len(report.modules)}, {len(report.modules) - len(troubled)} of them live")
+    disconnected_prefixes = tuple(f"{entry.name}-module-" for entry in report.hosts if not entry.connected)
+    # The modules of a disconnected host are not listed, because the host is the problem.
+    troubled = [entry for entry in troubled if not entry.name.startswith(disconnected_prefixes)]
+    if not troubled:
+        _print_advice(report)
+        return
+    table = create_table("module", "id", "state", "version", "trouble")
+    for module in troubled:
+        version = "" if module.version is None else str(module.version)
+        table.add_row(module.name, module.id[:16], module.state, version, module.trouble)
+    console.print(table)
+    _print_advice(report)
+
+
+def print_check(failures: list[str]) -> None:
+    """Print the verdict of ``--check`` on the first line, which monitoring systems show, and then the reasons."""
+    terminal.print_lines("check failed" if failures else "check passed", *(f"- {failure}" for failure in failures))
+
+
+def _describe_service(report: StatusReport) -> str:
+    usable = "emergency mode: keys can only decrypt and verify" if report.emergency_mode_until else "keys can be used"
+    if report.usable_except:
+        return f"{usable}, except for {len(report.usable_except)} that a rollback has blocked"
+    return usable if report.healthy else "keys cannot be used"
+
+
+def _print_isolation(isolation: str) -> None:
+    console = create_console()
+    console.print(f"isolation: {isolation}")
+    if isolation != SEPARATE_USERS_ISOLATION:
+        console.print("           to move to production: keystead help production")
+
+
+def _print_keys_and_backups(report: StatusReport) -> None:
+    console = create_console()
+    console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
+    for line in describe_erasures(report.erasures):
+        console.print(line)
+    if report.journal is not None:
+        console.print(f"journal    {journal_reach.describe_journal_reach(report.journal)}")
+    backup = full_status.describe_backup(report.backup, HostClock().now())
+    if report.automatic_backup is not None:
+        backup = automatic_status.describe_automatic_backups(report.automatic_backup, HostClock().now())
+    continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
+    console.print(f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else backup}{continuous}")
+    if report.automatic_backup is not None:
+        console.print(f"           {automatic_status.describe_recipients(report.automatic_backup)}")
+    if report.backup is not None or report.automatic_backup is not None:
+        console.print(f"           not in these backups: {', '.join(report.not_backed_up)}")
+
+
+def _print_advice(report: StatusReport) -> None:
+    console = create_console()
+    if report.declared_disk_encryption:
+        console.print(f"disks      declared encrypted, not verified: {report.declared_disk_encryption}")
+    for problem in report.problems:
+        console.print(problem.what, style="yellow")
+        console.print(f"  next: {problem.next_step}", style="yellow")
+    for warning in report.warnings:
+        console.print(warning, style="yellow")
+    for item in report.missing:
+        console.print(f"missing: {item.what}", style="yellow")
+        console.print(f"  to do: {item.next_step}", style="yellow")
+    for hint in manual.list_reading_hints(msgspec.json.encode(report).decode()):
+        console.print(hint)

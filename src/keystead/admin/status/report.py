@@ -1,0 +1,84 @@
+"""The result of ``keystead status``, which is also its JSON output."""
+
+import msgspec
+
+from keystead.admin.backup.status import automatic_status, continuous_status
+from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.status import journal_reach, readiness
+from keystead.admin.status.database_servers import ServerReport
+from keystead.admin.status.erasures import ErasuresReport
+from keystead.admin.status.next_steps import Problem
+
+
+class DomainReport(msgspec.Struct, frozen=True):
+    """The domain in the JSON output."""
+
+    id: str
+    version: int
+    installing: int | None
+    stage: str
+
+
+class ModuleReport(msgspec.Struct, frozen=True):
+    """A module in the JSON output."""
+
+    name: str
+    id: str
+    state: str
+    version: int | None
+    trouble: str
+
+
+class HostReport(msgspec.Struct, frozen=True):
+    """Another host of the domain in the JSON output."""
+
+    name: str
+    connected: bool
+
+
+class StatusReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead status``."""
+
+    healthy: bool
+    endpoint: str
+    region: str
+    further_regions: list[str]
+    """The other regions. Each has its own status, in its own directory."""
+    isolation: str
+    domain: DomainReport | None
+    modules: list[ModuleReport]
+    keys: int | None
+    problems: list[Problem]
+    warnings: list[str]
+    """Risks that do not yet prevent the use of keys, such as clock skew or an unfinished upgrade.
+
+    They include a rolled-back identity store and a failing identity service.
+    """
+    identity: str = ""
+    """URL of the identity service; empty if there is none."""
+    hosts: list[HostReport] = []
+    database: str = ""
+    """The PostgreSQL database; empty for this host's SQLite file."""
+    backup: BackupReport | None = None
+    database_servers: list[ServerReport] = []
+    """The servers of the built-in PostgreSQL cluster, if the hosts use it."""
+    continuous_backup: continuous_status.ContinuousBackupReport | None = None
+    """None if this host has no continuous backup, or if its coordinator does not respond."""
+    automatic_backup: automatic_status.AutomaticBackupReport | None = None
+    """None if this host takes no backups by itself, or if this user may not read their state."""
+    emergency_mode_until: str = ""
+    """When this host's emergency mode expires; empty if it is off."""
+    missing: list[readiness.MissingItem] = []
+    """What a production host still lacks."""
+    declared_disk_encryption: str = ""
+    """The encryption that the operator has declared, and that the host cannot see."""
+    journal: journal_reach.JournalReport | None = None
+    """None if no change has been recorded, or if the database does not respond."""
+    usable_except: list[str] = []
+    """The IDs of the rolled-back keys, if they are the only reason why ``healthy`` is false."""
+    not_backed_up: list[str] = []
+    """What a restore from this host's backups would not bring back."""
+    erasures: ErasuresReport | None = None
+    """None while keys cannot be used."""
+    failed_checks: list[str] | None = None
+    """Every reason why ``--check`` fails; None without that option."""

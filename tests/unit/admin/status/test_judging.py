@@ -1,0 +1,79 @@
+"""What fails ``keystead status --check`` on a host that still serves keys."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.admin.backup.status.automatic_status import AutomaticBackupReport
+from keystead.admin.backup.status.full_status import BackupReport
+from keystead.admin.status.erasures import ErasuresReport, PendingErasure
+from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, ServiceFacts
+from keystead.admin.status.judging import build_report, list_failed_checks
+from keystead.admin.status.next_steps import Problem
+from keystead.admin.status.readiness import MissingItem
+from keystead.core import metrics
+from keystead.core.backup.catalog import DAY_MS
+from keystead.core.protocols.coordination import DomainStatus
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import RepositoryUnavailable
+from keystead.host.endpoint import Endpoint
+from keystead.identifiers import DomainId
+
+SOUND = HostFacts(
+    data=Path("data"),
+    now=2 * DAY_MS,
+    endpoint=Endpoint("https://localhost:1", "eu-central-1", identity="https://localhost:2"),
+    services=ServiceFacts(
+        components={"modules": True},
+        identity_components={"authentication": True},
+        processes={
+            name: {name: MonitoringReport("", ())} for name in ("cryptography", "authentication", "coordinator")
+        },
+        domain=DomainStatus(DomainId(bytes(32)), 1, bytes(32), None, "", ()),
+    ),
+    database=DatabaseFacts(keys=1, last_backup=BackupReport(0, restorable=True, has_root_secrets=True)),
+    backups=BackupFacts(),
+)
+
+
+def with_report(service: str, sample: metrics.Sample | None) -> HostFacts:
+    report = None if sample is None else MonitoringReport("", (sample,))
+    processes = {**SOUND.services.processes, service: {service: report}}
+    return replace(SOUND, services=replace(SOUND.services, processes=processes))
+
+
+DECAYED = {
+    "there is no backup;": replace(SOUND, database=DatabaseFacts(keys=1)),
+    "no backup of the last two days": replace(SOUND, now=SOUND.now + 1),
+    "cannot be restored": replace(
+        SOUND, backups=BackupFacts(automatic=AutomaticBackupReport(target="", recipients=[]))
+    ),
+    "backups fail": replace(SOUND, backups=BackupFacts(problems=[Problem("backups fail", "")])),
+    "backups are off": replace(SOUND, backups=BackupFacts(restore_warnings=["backups are off"])),
+    "could not be checked": replace(SOUND, database=DatabaseFacts(error=RepositoryUnavailable("locked"))),
+    "no archive": replace(SOUND, missing=[MissingItem("audit-archive", "no archive", "")]),
+    "/archive lacks 1": replace(SOUND, services=replace(SOUND.services, unarchived_files={"/archive": 1})),
+    "audit service sent no report": replace(SOUND, services=replace(SOUND.services, silent=["audit"])),
+    "cryptography service sent no report": with_report("cryptography", None),
+    "this host has ended": with_report("cryptography", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
+    "identity service has ended": with_report("identity", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
+    "KMIP service has expired": with_report("kmip", metrics.CERTIFICATE_EXPIRY_METRIC.sample(1)),
+    "may not notice lost changes": with_report("coordinator", metrics.JOURNAL_COPY_FAILING_METRIC.sample(1)),
+    "newest events": with_report("events", metrics.EVENT_INDEX_LAG_METRIC.sample(601)),
+    "too full": replace(SOUND, full_object_store=Path("objects")),
+}
+
+
+@pytest.mark.parametrize("reason", DECAYED)
+def test_decay_fails_the_check_although_keys_can_be_used(reason: str) -> None:
+    (failure,) = list_failed_checks(DECAYED[reason])
+    assert reason in failure
+    assert build_report(DECAYED[reason]).healthy
+
+
+def test_recommendations_and_pending_erasures_pass_the_check() -> None:
+    erasures = ErasuresReport([PendingErasure("key", "not final")], unchecked=1)
+    facts = replace(SOUND, erasures=erasures, recovery_key_warnings=["move the key"])
+    assert build_report(facts).warnings == ["move the key"]
+    assert list_failed_checks(facts) == []
