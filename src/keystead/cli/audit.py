@@ -47,7 +47,9 @@ def show(  # noqa: PLR0913, options of a command
     principal: PrincipalFilterOption = "",
     access_key: Annotated[
         str | None,
-        typer.Option(metavar="ID", help="Only this access key, and the sessions that were obtained with it."),
+        typer.Option(
+            metavar="ID", help="Only this access key, and the sessions obtained with it, in all regions of the host."
+        ),
     ] = None,
     operation: OperationFilterOption = "",
     request: Annotated[

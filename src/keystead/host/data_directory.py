@@ -128,6 +128,11 @@ def read_region_installations(data: Path) -> dict[Path, Installation]:
     return {path: found for path in directories if (found := DataDirectory(path).read_installation())}
 
 
+def read_host_installations(data: Path) -> dict[Path, Installation]:
+    """Return the settings of all regions of a host, given the directory of any of them; raises OperatorError."""
+    return read_region_installations(find_shared_services_directory(data))
+
+
 def find_shared_services_directory(data: Path) -> Path:
     """Return the data directory with the services that all regions share, such as the authentication service."""
     main = find_main_data_directory(data.resolve())

@@ -437,3 +437,21 @@ def test_looking_for_key_names_does_not_create_a_lost_repository(data):
     before = set(data.rglob("*"))
     assert run_cli(["usage", "--data", str(data)]) == ExitStatus.DONE
     assert set(data.rglob("*")) == before
+
+
+def test_a_search_by_access_key_covers_all_regions_of_the_host(data, capsys):
+    europe = data / "regions" / "eu-north-1"
+    write_audit_file(data / "module-1" / "audit", make_signed_block(20, LEAKED))
+    write_audit_file(europe / "module-2" / "audit", make_signed_block(21, LEAKED), by="module-2")
+    DataDirectory(europe).complete_initialization(Installation(account_id=ACCOUNT, region=europe.name, domain=DOMAIN))
+    for directory in (data, europe):
+        assert Shell(directory, capsys).list_shown_requests("--access-key", LEAKED) == [20, 21]
+    assert run_cli(["audit", "show", "--data", str(data)]) == ExitStatus.DONE
+    assert f"not searched; use --data {europe}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["audit show", "usage"])
+def test_a_search_warns_of_an_empty_archive(data, tmp_path, capsys, command):
+    (tmp_path / "empty").mkdir()
+    assert run_cli([*command.split(), "--archive", str(tmp_path / "empty"), "--data", str(data)]) == ExitStatus.DONE
+    assert "warning: there is no audit trail in the archive" in capsys.readouterr().err

@@ -10,7 +10,7 @@ from keystead.core.audit.parameters import decode_parameters
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.protocols.proof import ACCESS_KEY_CONTEXT_KEY
 from keystead.core.request_ids import format_request_id
-from keystead.host.data_directory import DataDirectory
+from keystead.host.data_directory import DataDirectory, read_host_installations
 from keystead.output.formatting import format_time
 
 _ARN_PATTERN: Final = re.compile(r"arn:aws:\w+:[\w-]*:(?P<account>\d{12}):(?P<resource>.+)")
@@ -30,6 +30,9 @@ class NamedLineFormatter:
         installation = DataDirectory(data).read_installation() if data.is_dir() else None
         self._account = "" if installation is None else installation.account_id
         self._key_names = read_key_names(data)
+        for directory, other in read_host_installations(data).items():
+            if other != installation:  # regions can choose the same names
+                self._key_names |= {arn: f"{other.region}:{name}" for arn, name in read_key_names(directory).items()}
 
     def format_line(self, entry: AuditEntry) -> str:
         """Return the line for one record."""

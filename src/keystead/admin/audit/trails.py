@@ -190,7 +190,12 @@ def _has_records_older_than(time_ms: int, read: ReadAuditFile) -> bool:
 
 
 def find_trails(
-    data: Path, directories: Collection[Path], archive: str, wanted_digests: Collection[bytes] = ()
+    data: Path,
+    directories: Collection[Path],
+    archive: str,
+    wanted_digests: Collection[bytes] = (),
+    *,
+    all_regions: bool = False,
 ) -> list[StoredTrail]:
     """Return the trails in ``directories``, or else in the data directory, merged with their archived files.
 
@@ -202,6 +207,8 @@ def find_trails(
         local_trails = {}
     else:
         local_trails = find_local_trails(data)
+        if all_regions:
+            local_trails |= _find_trails_of_other_regions(data)
     if not archive:
         return [StoredTrail(name, directory, wanted_digests) for name, directory in local_trails.items()]
     from keystead.bootstrap.archiver import open_archive  # noqa: PLC0415  # slow, and needed only for archives
@@ -280,6 +287,19 @@ def find_local_trails(data: Path) -> dict[str, Path]:
     return {name: data / name / schema.AUDIT_DIRECTORY for name in modules} | _find_identity_trails(data)
 
 
+def _find_trails_of_other_regions(data: Path) -> dict[str, Path]:
+    return {
+        f"{region}/{name}": trail
+        for region, directory in _find_other_regions(data).items()
+        for name, trail in find_local_trails(directory).items()
+    }
+
+
+def _find_other_regions(data: Path) -> dict[str, Path]:
+    installations = data_directory.read_host_installations(data)
+    return {found.region: path for path, found in installations.items() if path.resolve() != data.resolve()}
+
+
 def _find_identity_trails(data: Path) -> dict[str, Path]:
     """Return the authentication service's trail directories, one for each operator key that it has had."""
     directory = data / service_names.AUTHENTICATION_SERVICE
@@ -337,19 +357,24 @@ def show_audit_records(
 ) -> int:
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     audit_filter = resolve_filter(data, options)
+    # An access key works in every region.
+    open_trails = partial(find_trails, data, directories, archive, all_regions=bool(options.access_key))
     # Records name the long-term access key at the start of a role chain, but not the sessions in between.
     if options.access_key and options.access_key.startswith("ASIA"):
-        sessions = _find_later_sessions(find_trails(data, directories, archive), options.access_key, audit_filter.since)
+        sessions = _find_later_sessions(open_trails(), options.access_key, audit_filter.since)
         audit_filter = msgspec.structs.replace(audit_filter, access_keys=sessions)
-    trails = find_trails(data, directories, archive)
+    trails = open_trails()
     search = AuditSearch(trails, audit_filter)
     format_entry = _choose_line_format(data, as_json=as_json)
     if terminal.stream_lines(map(format_entry, search.iter_entries())):
         require_intact_trails(trails)
-        search.explain_missing_records()
+        search.explain_missing_records(archive)
         search.explain_codes()
         if options.access_key:
             search.explain_access_keys()
+        elif not directories:
+            for region, directory in _find_other_regions(data).items():
+                terminal.print_message(f"this host's trails of {region} were not searched; use --data {directory}")
     return terminal.ExitStatus.DONE
 
 
@@ -425,8 +450,10 @@ class AuditSearch:
                     del self._unmatched_options[option]
             yield entry
 
-    def explain_missing_records(self) -> None:
+    def explain_missing_records(self, archive: str) -> None:
         """Say if nothing matched or older files were missing, so that silence is not taken for "nobody"."""
+        if archive:
+            self._warn_of_unarchived_trails(archive)
         if not self._has_matches:
             names = ", ".join(trail.name for trail in self._trails) or "this archive"
             terminal.print_message(
@@ -439,6 +466,13 @@ class AuditSearch:
         if shortened and (is_specific or not self._has_matches):
             terminal.print_message(f"older records of {shortened} are not here; to search them, add --archive")
 
+    def _warn_of_unarchived_trails(self, archive: str) -> None:
+        advice = "use the value of --audit-archive; the archiver copies new records within about a minute"
+        if not any(trail.is_archived for trail in self._trails):
+            terminal.print_message(f"warning: there is no audit trail in the archive {archive}", advice)
+        elif names := ", ".join(trail.name for trail in self._trails if trail.first_part and not trail.is_archived):
+            terminal.print_message(f"warning: the archive {archive} lacks the current trails of {names}", advice)
+
     def explain_access_keys(self) -> None:
         """Say what a search by access key has covered, and which other access keys the results lead to."""
         if self._last_time_without_access_key:
@@ -450,8 +484,11 @@ class AuditSearch:
             terminal.print_message(
                 f"events name their access key since {format_time(self._first_time)}, the oldest that was searched"
             )
-        if self._has_matches and not any(trail.is_archived for trail in self._trails):
-            terminal.print_message("other hosts and regions have their own audit trails, which --archive can include")
+        if self._has_matches:
+            terminal.print_message(
+                f"searched the audit trails of {', '.join(trail.name for trail in self._trails)}",
+                "other hosts have their own: search there, or in an --archive that they write to",
+            )
         terminal.print_message("successful IAM and STS reads, and S3 requests that use no key, are not in audit trails")
         for created in self._created_access_keys:
             terminal.print_message(f"warning: these requests created the access key {created}; search for it too")

@@ -53,7 +53,7 @@ def show_request_counts(
             table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)], names.get(report.key, "-"))
         create_console().print(table)
     require_intact_trails(trails)
-    search.explain_missing_records()
+    search.explain_missing_records(archive)
     return terminal.ExitStatus.DONE
 
 
