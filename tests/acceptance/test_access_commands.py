@@ -1,5 +1,6 @@
 """``keystead access``, ``keystead key who``, and the names that filters accept, against an installation with TLS."""
 
+import io
 import json
 import os
 import uuid
@@ -200,6 +201,16 @@ def test_a_grant_that_writes_a_new_profile_keeps_the_jobs(run, key: str, user: s
     run(f"access grant {user} --key {key} --job encrypt")
     run(f"access grant {user} -o new {options.format(key)}")
     assert [entry["jobs"] for entry in json.loads(run(f"access list {user} --json"))] == [["encrypt"]]
+
+
+def test_retire_asks_at_a_terminal_even_if_its_output_is_piped(run, key: str, user: str, monkeypatch) -> None:
+    run(f"access grant {user} --key {key}")
+    run(f"access issue {user}")
+    terminal = io.StringIO("no\nyes\n")
+    terminal.isatty = lambda: True
+    monkeypatch.setattr("sys.stdin", terminal)
+    assert "was not deleted" in run(f"access retire {user}", ExitStatus.REFUSED)
+    assert "kept" in run(f"access retire {user}")
 
 
 def test_revoke_says_what_remains(run, kms, key: str, user: str) -> None:

@@ -25,7 +25,7 @@ from keystead.core.identities.access_jobs import read_access
 from keystead.core.identities.principals import AccessKey, Identities, Identity
 from keystead.core.key_text import normalize_key
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, confirm, is_interactive, print_json, print_message
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_message
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
 from keystead.primitives.certificates import extract_certificates
@@ -93,7 +93,7 @@ def retire_access_key(name: str, data: Path, *, confirmed: bool, as_json: bool) 
         )
     for warning in warnings:
         print_message(warning)
-    if warnings and not confirmed and is_interactive() and not confirm(f"Delete {old.id}?"):
+    if warnings and not confirmed and confirm(f"Delete {old.id}?") is False:
         raise errors.ForbiddenError(f"{old.id} was not deleted", "repeat this once all clients use the new profile")
     with lock_identity_store(data, "revoke") as credentials:
         if principals.find_identity(credentials.identities, user.arn).keys != user.keys:
