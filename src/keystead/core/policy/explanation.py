@@ -97,8 +97,19 @@ def _explain_grant(request: EvaluationRequest, grant: Grant) -> str:
         return "does not match: it is for someone else"
     operation = get_grant_operation(request.action)
     if operation is None or not permits_operation(grant, operation, request.encryption_context, request.new_grant):
-        return "does not match: its operations or its constraint do not fit"
+        return f"does not match: its operations or its constraint do not fit: {_describe_grant_limit(grant, operation)}"
     return f"matches and allows: it {_PRINCIPAL_MATCH_DESCRIPTIONS[caller_match]}"
+
+
+def _describe_grant_limit(grant: Grant, operation: str | None) -> str:
+    operations = json.dumps(sorted(grant.operations))
+    if operation not in grant.operations:
+        return f"it allows only the operations {operations}"
+    limits = [f"a new grant may have only the operations {operations}"] if operation == "CreateGrant" else []
+    if grant.constraint is not None:
+        verb = "equal" if grant.constraint.kind == "Equals" else "include"
+        limits.append(f"the encryption context must {verb} {json.dumps(dict(grant.constraint.pairs), sort_keys=True)}")
+    return ", and ".join(limits)
 
 
 def _format_decision(decision: PolicyDecision, request: EvaluationRequest) -> str:

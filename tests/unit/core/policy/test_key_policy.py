@@ -8,7 +8,7 @@ from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import AttachedPolicies
 from keystead.core.policy.explanation import explain_decision
-from keystead.core.policy.grants import Grant
+from keystead.core.policy.grants import ContextConstraint, Grant
 from keystead.core.policy.key_policy import build_default_policy, check_policy_lockout
 from keystead.core.policy.principals import Principal
 from keystead.errors import ServiceError
@@ -152,7 +152,10 @@ def test_an_explanation_says_why_statements_do_not_match() -> None:
         'resource-based policy, statement 4 "mfa": does not match: the condition "Null aws:X" does not hold',
         "resource-based policy, statement 5: matches and allows: it names the account: identity policies decide",
         'grant "g0": does not match: it is for someone else',
-        'grant "g1": does not match: its operations or its constraint do not fit',
+        (
+            'grant "g1": does not match: its operations or its constraint do not fit: '
+            'it allows only the operations ["Decrypt"]'
+        ),
         "identity-based policy, statement 1: does not match: it is not about the action",
         "denied because no identity-based policy allows the kms:Encrypt action",
     )
@@ -197,3 +200,12 @@ def test_an_explanation_contains_no_control_sequences() -> None:
     policy = make_key_policy(make_statement(Sid="\x1b[2J", Condition={"StringEquals": {"aws:\x9b2J": "x"}}))
     lines = explain_decision(make_policy_request(ALICE), policy, NO_POLICIES)
     assert all(line.isascii() and line.isprintable() for line in lines)
+
+
+@pytest.mark.parametrize(("kind", "verb"), [("Equals", "equal"), ("Subset", "include")])
+def test_the_explanation_names_the_context_that_a_grant_requires(kind, verb) -> None:
+    constraint = ContextConstraint(kind, {"tenant": "a"})
+    grant = Grant(id="g", grantee=ALICE_ARN, operations=frozenset({"Encrypt"}), constraint=constraint)
+    policy = make_key_policy(make_statement(Principal={"AWS": ROOT_ARN}))
+    lines = explain_decision(make_policy_request(ALICE), policy, (), (grant,))
+    assert lines[1].endswith(f'the encryption context must {verb} {{"tenant": "a"}}')
