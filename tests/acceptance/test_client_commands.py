@@ -418,8 +418,19 @@ def test_an_empty_stream_does_not_replace_an_encrypted_file(shell: Shell, client
     assert decrypt(client, Path("file").read_bytes()) == b"kept"
 
 
+def test_inspect_shows_the_good_files_among_bad_ones(client, name: str, capfd) -> None:
+    Path("good").write_bytes(encrypt(client, name, b"kept"))
+    Path("plain").write_text("not encrypted")
+    assert run_cli(["inspect", "absent", "good", "plain"]) == ExitStatus.FAILED
+    printed = capfd.readouterr()
+    assert name in printed.out
+    assert "absent" in printed.err
+    assert "cannot inspect plain" in printed.err
+
+
 def test_only_old_keys_without_a_use_are_listed_as_unused(shell: Shell, client, name: str) -> None:
     assert shell.read_json("key", "list", name, "--unused", "1") == []
+    assert "unused keys: 0 (older than 1 day," in shell.messages
     assert "never" in shell.run("key", "list", name, "--unused", "0")
     assert "stored data may still need" in shell.messages
     encrypt(client, name, b"")

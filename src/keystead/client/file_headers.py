@@ -1,6 +1,6 @@
 """``keystead inspect``: shows the keys and the context of encrypted files, without decrypting them."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -15,11 +15,27 @@ from keystead.output.formatting import print_fields
 
 
 def inspect_files(connection: ConnectionOptions, files: Sequence[str], *, as_json: bool) -> int:
-    """Print the header of each file; raises OperatorError."""
-    headers = {file: _read_header(file) for file in files}
+    """Print the header of each file, even if others fail; then raises the last OperatorError."""
+    headers = {}
+    failures = []
+    for file in files:
+        try:
+            headers[file] = _read_header(file)
+        except errors.OperatorError as error:
+            failures.append(error)
+    if headers:
+        _print_headers(connection, headers, as_json=as_json)
+    for failure in failures[:-1]:
+        print_message(failure.problem, failure.next_step)
+    if failures:
+        raise failures[-1]
+    return ExitStatus.DONE
+
+
+def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header], *, as_json: bool) -> None:
     if as_json:
         print_json([{"file": file, **msgspec.structs.asdict(header)} for file, header in headers.items()])
-        return ExitStatus.DONE
+        return
     names = _fetch_names(connection, {arn for header in headers.values() for arn in header.keys})
     for file, header in headers.items():
         print_fields(
@@ -31,7 +47,6 @@ def inspect_files(connection: ConnectionOptions, files: Sequence[str], *, as_jso
             }
         )
     print_message("only decrypting a file verifies these values")
-    return ExitStatus.DONE
 
 
 def _read_header(file: str) -> messages.Header:

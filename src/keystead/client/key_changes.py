@@ -60,8 +60,21 @@ def read_policy_file(path: Path) -> str:
         raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
 
-def create_key(
-    options: ConnectionOptions,
+def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bool) -> int:
+    """Check the options, connect, and create a key."""
+    key = complete_key_options(key)
+    with connect(options) as client:
+        return create_named_key(client, key, as_json=as_json)
+
+
+def complete_key_options(key: CreateKeyOptions) -> CreateKeyOptions:
+    """Check the name, and add the usage that the spec implies; raises UsageError."""
+    build_new_alias(key.name)
+    return msgspec.structs.replace(key, usage=key.usage or _infer_usage(key.spec))
+
+
+def create_named_key(
+    client: "KmsClient",
     key: CreateKeyOptions,
     *,
     import_material: Callable[[str], None] | None = None,
@@ -75,33 +88,31 @@ def create_key(
     ``import_material`` is called with the ARN before the key gets its name, so a failed import leaves the name free.
     """
     alias = build_new_alias(key.name)
-    usage = key.usage or _infer_usage(key.spec)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
-    with connect(options) as client:
-        if existing := find_key(client, alias):
-            raise build_name_taken_error(key.name, existing["KeyState"])
-        metadata = client.request(
-            "CreateKey",
-            Description=key.description,
-            KeySpec=key.spec,
-            KeyUsage=usage,
-            Tags=tags or None,
-            Policy=key.policy,
-            Origin=None if import_material is None else "EXTERNAL",
-        )["KeyMetadata"]
-        try:
-            if import_material is not None:
-                import_material(metadata["Arn"])
-                metadata["KeyState"] = "Enabled"
-            client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
-        except errors.ServiceError as error:
-            _discard_key_without_alias(client, metadata["Arn"], error)
-            if error.code == "AlreadyExistsException":
-                raise build_name_taken_error(key.name) from None
-            raise
-        except errors.OperatorError:
-            print_message(f"{metadata['Arn']} was created, but may have no name")
-            raise
+    if existing := find_key(client, alias):
+        raise build_name_taken_error(key.name, existing["KeyState"])
+    metadata = client.request(
+        "CreateKey",
+        Description=key.description,
+        KeySpec=key.spec,
+        KeyUsage=key.usage,
+        Tags=tags or None,
+        Policy=key.policy,
+        Origin=None if import_material is None else "EXTERNAL",
+    )["KeyMetadata"]
+    try:
+        if import_material is not None:
+            import_material(metadata["Arn"])
+            metadata["KeyState"] = "Enabled"
+        client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
+    except errors.ServiceError as error:
+        _discard_key_without_alias(client, metadata["Arn"], error)
+        if error.code == "AlreadyExistsException":
+            raise build_name_taken_error(key.name) from None
+        raise
+    except errors.OperatorError:
+        print_message(f"{metadata['Arn']} was created, but may have no name")
+        raise
     if as_json:
         print_json(build_report(metadata, [alias], tags))
     else:
@@ -178,7 +189,13 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
     """Destroy a key permanently, after asking the user to confirm."""
     with connect(options) as client:
         key_id = resolve_key(client, key)
-        _require_permission(client, key, key_id, "shred")
+        try:
+            _require_permission(client, key, key_id, "shred")
+        except errors.ServiceError as error:
+            # CheckPermissions does not find a deleted key, but ShredKey does, and makes its deletion final.
+            if error.code != "NotFoundException":
+                raise
+            print_message(f"{key} is not a live key; if it was deleted, its last policy must allow keystead:ShredKey")
         warning = "Nobody can undo this, and all data that is encrypted under the key is lost."
         _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)

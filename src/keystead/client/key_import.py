@@ -54,7 +54,8 @@ def import_key(
             ) from None
         if existing is None:
             send = partial(_send_material, client, material)
-            return key_changes.create_key(options, replace(key, spec=spec), import_material=send, as_json=as_json)
+            key = key_changes.complete_key_options(replace(key, spec=spec))
+            return key_changes.create_named_key(client, key, import_material=send, as_json=as_json)
         _send_material(client, material, existing["Arn"])
         metadata = client.request("DescribeKey", KeyId=existing["Arn"])["KeyMetadata"]
     print_message(f"imported without an expiry into the existing key {key.name}, whose state is {metadata['KeyState']}")

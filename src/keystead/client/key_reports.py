@@ -107,8 +107,9 @@ def list_unused_keys(options: ConnectionOptions, words: list[str], days: int, *,
             names = formatting.format_multiline_cell(_list_names(report))
             table.add_row(names, report.state, report.spec, day, report.id)
         formatting.create_console().print(table)
+    period = "1 day" if days == 1 else f"{days} days"
     print_message(
-        f"keys without a recorded use in {days} days, except for younger keys: {len(reports)}",
+        f"unused keys: {len(reports)} (older than {period}, and without a recorded use in that time)",
         "stored data may still need an unused key, as may a running program that has cached its data key",
         f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",
     )
