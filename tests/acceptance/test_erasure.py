@@ -8,6 +8,7 @@ import shutil
 import sys
 from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
 
+import botocore.auth
 import pytest
 
 from keystead.admin.erasure import drop
@@ -61,14 +62,18 @@ class Host:
         assert not self.operator.state.dropped
 
 
+def remove_delay_before_retirement(data):
+    configuration = data / "run" / "coordinator.toml"
+    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))
+
+
 @contextmanager
 def running_host(folder):
     """Yield a host without waiting periods, with the shredded key ``tenant`` and the live key ``kept``."""
     data = folder / "keystead-data"
     with running_keystead(data) as service:
         service.stop()
-    configuration = data / "run" / "coordinator.toml"
-    configuration.write_text("rotation_settle = 0\n" + re.sub(r"rotation_settle.*\n", "", configuration.read_text()))
+    remove_delay_before_retirement(data)
     with running_keystead(data) as service:
         host = Host(service)
         host.operator.set_min_retirement_time(0)
@@ -134,6 +139,10 @@ def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkey
 def test_the_retirement_period_is_not_skipped(ready):
     ready.operator.set_min_retirement_time(3_600_000)
     ready.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "must be retired for")
+    assert "retired for 1 h" in ready.messages
+    assert "you can interrupt" in ready.messages
+    advice = ready.messages.partition("keystead domain request ")[2].splitlines()[0]
+    ready.change(advice.replace("DURATION", "1s"))
     ready.operator.set_min_retirement_time(0)
 
 
@@ -191,19 +200,56 @@ def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(hos
 
 
 @pytest.mark.real_processes
-def test_a_key_that_can_be_undeleted_starts_no_rotation(tmp_path, monkeypatch):
+def test_a_key_that_can_be_undeleted_starts_no_rotation_until_it_is_shredded(tmp_path, monkeypatch):
     data = tmp_path / "keystead-data"
     with running_keystead(data) as service:
-        Host(service).run("key create old")
+        arn = Host(service).run("key create old").strip()
+        Host(service).run("key allow old shred")
         Host(service).run("key delete old --days 7")
     with running_keystead(data, environment=shift_clock(tmp_path / "clock", 8 * 86400, monkeypatch)) as service:
         wait_until(lambda: "keys_ended" in service.read_logs())
         host = Host(service)
         host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "can be undeleted until")
         assert host.operator.read_rotation_status().number == 0
+        monkeypatch.setitem(botocore.auth.AUTH_TYPE_MAPS, "v4", botocore.auth.SigV4Auth)  # uses the shifted clock
+        host.run(f"key shred {arn} --yes")
+        host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "began a domain key rotation")
+        assert "can be undeleted" not in host.messages
 
 
 def test_a_failed_backup_stops_the_drop(host):
     host.set_up_backups()
     (host.folder / "target").rename(host.folder / "unmounted")
     host.require_no_drop("--yes", ExitStatus.FAILED, "backup")
+
+
+def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
+    data, europe = tmp_path / "keystead-data", "keystead-data/regions/eu-west-1"
+    regions = ("--region", "us-east-1", "--region", "eu-west-1")
+    with running_keystead(data, *regions) as service:
+        service.stop()
+    remove_delay_before_retirement(tmp_path / europe)
+    with running_keystead(data, *regions) as service:
+        host = Host(service)
+        host.run("shred finish")
+        assert "no erasure is pending in us-east-1, eu-west-1" in host.messages
+        (tmp_path / "raw").write_bytes(bytes(32))
+        host.run("key import t2 raw --region eu-west-1")
+        assert host.messages.count("acting as the root user") == 1
+        replicable = service.create_client().create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+        service.create_client().replicate_key(KeyId=replicable, ReplicaRegion="eu-west-1")
+        for key in ("t2", replicable):
+            host.run(f"key allow {key} shred --region eu-west-1")
+            host.run(f"key shred {key} --yes --region eu-west-1")
+        assert "eu-west-1: t2" in host.run("status")
+        signer = f"--sign-with {europe}/operator/operator_key"
+        host.run(f"domain request --data {europe} {signer} change-parameters --retirement 1s")
+        host.require_no_drop("--yes", ExitStatus.WAITING, "eu-west-1: the drop needs a new backup")
+        assert f"--data {europe} change-parameters" in host.messages
+        assert "must be rewrapped" not in host.messages
+        (tmp_path / "TARGET").mkdir()
+        host.follow_advice()
+        assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
+        assert "unrecoverable" not in host.messages
+        assert not host.operator.state.dropped
+        assert "backups from before the drop" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")

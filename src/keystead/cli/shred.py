@@ -26,7 +26,9 @@ def finish(
 ) -> None:
     """Make all erasures final: rotate the domain key, back up, drop the old one, and write the receipts.
 
-    Asks before the drop. Exits with 6 if something else must happen first. Run it again to continue.
+    Covers all regions of the host, unless --data names an additional one. Asks before each drop.
+
+    Exits with 6 if something else must happen first. Run it again to continue.
     """
     from keystead.admin.erasure.command import finish_erasures
 

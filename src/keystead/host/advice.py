@@ -6,7 +6,7 @@ The command line selects the installation once. Code that advises a command ther
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Final
@@ -69,6 +69,14 @@ def select_installation(selection: Selection) -> Iterator[None]:
         yield
     finally:
         _SELECTION.reset(token)
+
+
+def select_region(data: Path) -> AbstractContextManager[None]:
+    """Make the commands of a ``with`` block act on the region of the selected host that has this directory."""
+    selection = _SELECTION.get(Selection())
+    if data != (selection.data or DEFAULT_DATA_DIRECTORY):
+        selection = msgspec.structs.replace(selection, data=data)
+    return select_installation(selection)
 
 
 def format_command(*words: object, data: Path | None = None, root: Path | None = None) -> str:

@@ -16,7 +16,7 @@ from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
-from keystead.host.data_directory import locate_repository
+from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId, is_key_id
 from keystead.output.formatting import create_console, format_command, format_time, style_text
@@ -90,11 +90,14 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it."""
     domain = documents.read_domain(source)
     try:
-        body = receipts.verify_receipt(files.read_document(receipt), index_states_by_hash(domain))
+        encoded = files.read_document(receipt)
+        if source.directory is None:
+            domain = _find_domain_of_receipt(source.data, encoded) or domain
+        body = receipts.verify_receipt(encoded, index_states_by_hash(domain))
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
             f"{receipt} is not a valid receipt: {refusal}",
-            "get fresh copies of the receipt and the domain directory from the Keystead host",
+            "get fresh copies of the receipt and the domain directory from a host of the key's region",
         ) from None
     report = _build_report(body, domain.state)
     if as_json:
@@ -102,6 +105,15 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
     else:
         _print_report(report)
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
+
+
+def _find_domain_of_receipt(data: Path, encoded: bytes) -> DomainDirectory | None:
+    """Return the domain that an unverified receipt names, but only if it is that of one of this host's regions."""
+    claimed = receipts.RECEIPT_BODY_CODEC.decode(receipts.RECEIPT_CODEC.decode(encoded).body).domain
+    for directory, installation in read_host_installations(data).items():
+        if installation.domain == claimed.hex():
+            return documents.read_domain(documents.DomainDocumentLocation(data=directory))
+    return None
 
 
 async def _read_key_record(key_id: KeyId) -> KeyRecord:
@@ -208,5 +220,6 @@ def _print_report(report: ReceiptReport) -> None:
             f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
         )
     console.print("the receipt does not cover a recovery or recovery member that was approved but never installed")
+    console.print("backups from before the drop still hold the key for anyone with the root secrets of their time")
     if any("slot file" in line for line in report.holders):
         console.print("a root slot in a file does not protect against a copy of the disk from before the drop")

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import redirect_stdout
+from contextlib import chdir, redirect_stdout
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +16,8 @@ from keystead.client.output_file import create_output_file
 from keystead.core.domain.change_preview import format_module_name
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import receipt as receipts
+from keystead.host.advice import complete_commands, select_region
+from keystead.host.data_directory import read_region_installations
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 _MAX_ROTATIONS: Final = 2
@@ -44,20 +46,52 @@ class FinishReport(msgspec.Struct):
 
 
 def finish_erasures(data: Path, key: Path | None, output: Path, *, confirmed: bool, wait: bool, as_json: bool) -> int:
-    """Take all erasures to their receipts; return WAITING if one is not final. Raises OperatorError."""
+    """Take the erasures of all regions in ``data`` to their receipts; return WAITING if one is not final.
+
+    Raises OperatorError.
+    """
     documents.read_domain(documents.DomainDocumentLocation(data=data))
-    operator = signing.load_human_operator_key(data, key)
-    options = drop.Options(data=data.resolve(), operator=operator, confirmed=confirmed, wait=wait)
+    regions = {path: installation.region for path, installation in read_region_installations(data).items()}
     output = output.resolve()
+    total = FinishReport()
+    for directory, region in regions.items():
+        label = f"{region}: " if len(regions) > 1 else ""
+        with select_region(directory):
+            try:
+                operator = signing.load_human_operator_key(directory, key)
+                options = drop.Options(
+                    data=directory.resolve(), region=region, operator=operator, confirmed=confirmed, wait=wait
+                )
+                report = _finish_region(options, output, as_json=as_json)
+            except errors.OperatorError as error:
+                # The command line would complete the advice for the first region.
+                raise type(error)(
+                    label + complete_commands(error.problem), complete_commands(error.next_step)
+                ) from None
+        total.receipts += report.receipts
+        total.backups += report.backups
+        total.waiting_for += [label + step for step in report.waiting_for]
+    if as_json:
+        print_json(total)
+    if total.waiting_for:
+        print_message("run this command again after these steps:", *total.waiting_for)
+    elif not total.receipts:
+        print_message(f"no erasure is pending in {', '.join(regions.values())}, and {output} lacks no receipt")
+    return ExitStatus.WAITING if total.waiting_for else ExitStatus.DONE
+
+
+def _finish_region(options: drop.Options, output: Path, *, as_json: bool) -> FinishReport:
     output.mkdir(parents=True, exist_ok=True)
-    documents.enter_data_directory(options.data)
-    with redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
+    with chdir(options.data), redirect_stdout(sys.stderr):  # noqa: TID251 - the results of the backup and the drop are progress here
         report = _advance_erasures(options, output)
+    if not as_json:
+        for receipt in report.receipts:
+            print_lines(f"{', '.join(receipt.names) or receipt.key}  {receipt.status}  {receipt.file}")
     if report.receipts:
         last_drop = max(receipt.dropped_in_version for receipt in report.receipts)
         report.backups = copies.read_retained_backups(options.data, last_drop)
-    _print_report(report, output, as_json=as_json)
-    return ExitStatus.WAITING if report.waiting_for else ExitStatus.DONE
+        print_message(*copies.describe_backups(report.backups))
+    return report
 
 
 def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
@@ -72,7 +106,7 @@ def _advance_erasures(options: drop.Options, output: Path) -> FinishReport:
             break
         remaining = _write_receipts(options, remaining, output, report)
     if remaining:
-        print_message("these erasures are not final:", *map(Erasure.describe, remaining))
+        print_message(f"these erasures in {options.region} are not final:", *map(Erasure.describe, remaining))
         if all(erasure.reversible_until for erasure in remaining):
             obstacle = "wait until the deleted keys can no longer be undeleted, or have their owners shred them"
         report.waiting_for.append(obstacle or "another rotation is needed")
@@ -89,7 +123,9 @@ def _write_receipts(
     history = shred_receipts.index_states_by_hash(domain)
     remaining = []
     for erasure in erasures:
-        file = output / f"{erasure.key}{shred_receipts.RECEIPT_SUFFIX}"
+        # A multi-Region key has the same ID, but another receipt, in each region.
+        directory = output / options.region if erasure.key.startswith("mrk-") else output
+        file = directory / f"{erasure.key}{shred_receipts.RECEIPT_SUFFIX}"
         is_complete = has_complete_receipt(file, history)
         if erasure.is_recoverable(domain.state):
             remaining.append(erasure)
@@ -128,6 +164,7 @@ def _write_receipt(
         if not isinstance(error.__cause__, errors.NotShredded):
             raise
         return str(error.__cause__)
+    file.parent.mkdir(exist_ok=True)
     with create_output_file(file, overwrite=True, advice="") as target:
         target.write(receipts.encode_receipt(encoded, signatures))
     body = receipts.RECEIPT_BODY_CODEC.decode(encoded)
@@ -139,17 +176,3 @@ def _write_receipt(
     if holders and advice not in report.waiting_for:
         report.waiting_for.append(advice)
     return ""
-
-
-def _print_report(report: FinishReport, output: Path, *, as_json: bool) -> None:
-    if as_json:
-        print_json(report)
-    else:
-        for receipt in report.receipts:
-            print_lines(f"{', '.join(receipt.names) or receipt.key}  {receipt.status}  {receipt.file}")
-    if report.receipts:
-        print_message(*copies.describe_backups(report.backups))
-    if report.waiting_for:
-        print_message("run this command again after these steps:", *report.waiting_for)
-    elif not report.receipts:
-        print_message(f"no erasure is pending, and {output} lacks no receipt")

@@ -16,11 +16,12 @@ from keystead.admin.backup.settings.setup import take_backup_now
 from keystead.admin.domain import changes, documents, installation, requests, rotation
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.erasure import copies
-from keystead.admin.erasure.steps import Step, choose_step, is_quorum_for_drop
+from keystead.admin.erasure.steps import Step, choose_step, describe_wait, is_quorum_for_drop
 from keystead.admin.erasure.survey import Erasure, find_erasures
 from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.backup.state.continuous_files import read_policy
 from keystead.core.domain import change_request
+from keystead.core.domain.change_preview import format_duration
 from keystead.core.domain.state import DomainState, derive_operator_id
 from keystead.core.protocols.coordination import RotationAction, RotationStatus
 from keystead.host.advice import complete_commands, format_command
@@ -46,6 +47,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     data: Path
     """An absolute path."""
+    region: str
     operator: OperatorKey
     confirmed: bool
     wait: bool
@@ -83,8 +85,21 @@ def rotate_and_drop(options: Options, erasures: Sequence[Erasure]) -> str:
     is_useful = old and any(not erasure.domain_keys or erasure.domain_keys & old for erasure in erasures)
     if step is Step.BEGIN or (status.stage == "retired" and step is not Step.RESUME and not is_useful):
         rotation.send_rotation_action(options.operator, RotationAction.BEGIN)
-        print_message("began a domain key rotation; you can interrupt this command, and run it again")
+        print_message(f"began a domain key rotation in {options.region}")
+        step = Step.WAIT
+    if step is not Step.DROP:
+        _announce_wait(options.region)
     return _wait_until_droppable(options) or _drop_old_keys(options)
+
+
+def _announce_wait(region: str) -> None:
+    period = format_duration(read_state().parameters.retirement_ms)
+    change = format_command("domain", "request", "change-parameters", "--retirement", "DURATION")
+    print_message(
+        f"the drop in {region} waits until the old domain keys have been retired for {period}",
+        "you can interrupt this command: the rotation goes on, and the same command continues from there",
+        f"a quorum sets that period: {change}",
+    )
 
 
 def _require_no_lost_changes(data: Path) -> None:
@@ -121,10 +136,7 @@ def _describe_step(step: Step, status: RotationStatus, data: Path) -> str:
         return f"the rotation is paused: {format_command('rotation', 'resume')}"
     if step is Step.BEGIN:
         return f"rotation {status.number} was {status.stage} meanwhile"
-    reason = status.trouble or next(iter(status.obstacles), "it is not finished")
-    return (
-        f"waiting for rotation {status.number} ({status.stage}, {status.left} keys left): {complete_commands(reason)}"
-    )
+    return complete_commands(describe_wait(status))
 
 
 def _back_up(data: Path) -> bool:
@@ -140,7 +152,7 @@ def _drop_old_keys(options: Options) -> str:
     old = [key for key in status.old if state.find_domain_key(DomainKeyId(key))]
     if not old:  # a quorum has just dropped them
         return ""
-    _print_consequences(options.data, state, status, old)
+    _print_consequences(options, state, status, old)
     if not is_quorum_for_drop(state, derive_operator_id(options.operator.public_key)):
         return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', old[0].hex())}"
     if not options.confirmed and not confirm("Drop the old domain keys? Nobody can undo this."):
@@ -155,11 +167,14 @@ def _drop_old_keys(options: Options) -> str:
     return ""
 
 
-def _print_consequences(data: Path, state: DomainState, status: RotationStatus, old: Sequence[bytes]) -> None:
-    print_message("the drop makes these keys unrecoverable:", *map(Erasure.describe, _list_doomed_keys(old)))
-    print_message("it also destroys older copies of ended or removed key material, and of suspended keys")
+def _print_consequences(options: Options, state: DomainState, status: RotationStatus, old: Sequence[bytes]) -> None:
+    print_message(
+        f"after the drop, the active modules of {options.region} can no longer recover these keys:",
+        *map(Erasure.describe, _list_doomed_keys(old)),
+    )
+    print_message("the same goes for older copies of ended or removed key material, and of suspended keys")
     print_message(*copies.describe_replaced_secrets(state))
-    print_message(*copies.describe_backups(copies.read_retained_backups(data, state.version + 1)))
+    print_message(*copies.describe_backups(copies.read_retained_backups(options.data, state.version + 1)))
     if refusals := sum(count.refusals for count in status.counts if count.domain_key in old):
         print_message(f"warning: {refusals} requests have needed the old domain key since its retirement")
 

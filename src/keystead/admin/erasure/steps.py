@@ -35,6 +35,21 @@ def choose_step(status: RotationStatus) -> Step:
     return next((step for step, is_next in applies.items() if is_next), Step.WAIT)
 
 
+def describe_wait(status: RotationStatus) -> str:
+    """Say what a running rotation is waiting for."""
+    if status.trouble:
+        reason = status.trouble
+    elif RotationStage[status.stage.upper()] is RotationStage.RETIRED:
+        reason = next(iter(status.obstacles), "it is not finished")
+    elif RotationStage[status.stage.upper()] is RotationStage.RESEALED:
+        reason = "all keys are rewrapped; the old domain keys are retired next, by default after a minute"
+    elif status.left:
+        reason = f"keys left to rewrap: {status.left}"
+    else:
+        reason = "the services are changing to the new domain key"
+    return f"waiting for rotation {status.number} ({status.stage}): {reason}"
+
+
 def is_quorum_for_drop(state: DomainState, operator: OperatorId) -> bool:
     """Return whether this operator alone may drop a domain key."""
     try:

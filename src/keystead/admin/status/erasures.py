@@ -1,7 +1,7 @@
 """The erasures that ``keystead status`` lists because they are not final. They fail no check."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +12,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.erasure.survey import find_erasures
 from keystead.core.keys.shredding import are_domain_keys_destroyed, find_recipients_of_domain_keys
 from keystead.host.advice import format_command
+from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, locate_repository
 from keystead.identifiers import KeyId
 from keystead.persistence import ended_keys
 from keystead.persistence.database import Database
@@ -38,7 +39,20 @@ class ErasuresReport(msgspec.Struct, frozen=True):
 
 
 async def check_erasures(repository: str) -> ErasuresReport | None:
-    """Return None if the database or the domain cannot be read. The working directory must be the data directory."""
+    """Return the erasures of the working directory and its additional regions; None if the former cannot be read."""
+    report = await _check_region(repository)
+    if report is None:
+        return None
+    for region in DataDirectory(Path()).list_additional_regions():
+        with chdir(REGIONS_DIRECTORY / region):  # the addresses of sockets are relative
+            further = await _check_region(locate_repository(Path()))
+        if further is not None:
+            pending = [PendingErasure(erasure.key, f"{region}: {erasure.description}") for erasure in further.pending]
+            report = ErasuresReport(report.pending + pending, report.unchecked + further.unchecked)
+    return report
+
+
+async def _check_region(repository: str) -> ErasuresReport | None:
     with suppress(errors.RepositoryError, errors.OperatorError):
         async with open_database_context(repository) as database:
             return await _build_report(database)
