@@ -48,11 +48,12 @@ class ServiceError(KeysteadError):
     AWS KMS sends without one. A long message loses its middle, because it may quote a request of any size.
     """
 
-    MAX_MESSAGE_CHARACTERS = 32_000
+    MAX_MESSAGE_BYTES = 140_000
+    """Enough to quote the longest policy, as AWS does, while a whole batch of errors still fits into one message."""
 
     def __init__(self, code: str, message: str | None = None) -> None:
-        if message is not None and len(message) > self.MAX_MESSAGE_CHARACTERS:
-            kept = (self.MAX_MESSAGE_CHARACTERS - len("...")) // 2
+        if message is not None and len(message.encode(errors="replace")) > self.MAX_MESSAGE_BYTES:
+            kept = (self.MAX_MESSAGE_BYTES - len("...")) // 8  # two ends, and up to four bytes for a character
             message = f"{message[:kept]}...{message[-kept:]}"
         super().__init__(code if message is None else f"{code}: {message}")
         self.code = code
