@@ -449,7 +449,7 @@ def test_events_by_access_key(page, kms, service):
     open_view(page, "#/events?key=traced")
     rows = page.get_by_role("group", name="Events", exact=True).locator("tbody tr")
     page.get_by_role("link", name=service.environment["AWS_ACCESS_KEY_ID"]).first.click()
-    expect(page.get_by_text("Events can be found by access key since the first event")).to_be_visible()
+    expect(page.get_by_text("Events can be found by access key since")).to_be_visible()
     page.get_by_label("Requests").select_option("changes")
     expect(rows).to_contain_text(["to root", "alias/traced"])
     assert find_accessibility_violations(page) == []

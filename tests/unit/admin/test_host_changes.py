@@ -139,10 +139,10 @@ def test_init_creates_no_empty_domain_after_a_failed_restore(capsys, arguments):
     assert not Path("ada").exists()
 
 
-def test_a_dry_run_or_a_restore_elsewhere_leaves_no_marker():
+def test_a_dry_run_or_a_restore_on_an_installed_host_leaves_no_marker():
     host = Host().init()
     before = read_all(Path())
-    for data in ("new/var/lib/keystead/incoming --dry-run", "new/incoming", host.incoming):
+    for data in ("new/var/lib/keystead/incoming --dry-run", host.incoming.parent, host.incoming):
         assert run_cli(shlex.split(f"restore missing.backup --data {data}")) != 0
     assert read_all(Path()) == before
 

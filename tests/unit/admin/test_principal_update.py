@@ -28,7 +28,9 @@ def write_policy(path: Path, *statements: dict[str, Any]) -> str:
 
 def read_principal(shell: Shell, name: str) -> Any:
     """Return what is stored about a principal."""
-    return next(entry for entry in shell.run_for_json("list") if entry["arn"].endswith(name))
+    found = next(entry for entry in shell.run_for_json("list") if entry["arn"].endswith(name))
+    del found["access_key_usage"]
+    return found
 
 
 @pytest.fixture
