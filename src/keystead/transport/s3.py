@@ -23,6 +23,8 @@ MAX_SINGLE_UPLOAD_BYTES: Final = 1024 * 1024 * 1024
 MIN_PART_BYTES: Final = 16 * 1024 * 1024
 _MAX_PARTS: Final = 10_000
 _HASHED_PIECE_BYTES: Final = 1024 * 1024
+_WITHOUT_PROFILE: Final = {"profile": (None, None, None, None)}
+"""Ignores AWS_PROFILE, which may name a profile that only the lost host had."""
 
 
 class StoreError(PeerUnavailable):
@@ -77,7 +79,7 @@ class Bucket:
             response_checksum_validation="when_required",
         )
         with convert_errors():
-            session = botocore.session.Session()
+            session = botocore.session.Session(_WITHOUT_PROFILE if settings else None)
             if not settings and not ca_bundle:
                 ca_bundle = session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")
             # True selects boto3's own list of authorities, which is only for systems that have none.
