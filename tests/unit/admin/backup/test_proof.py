@@ -56,7 +56,9 @@ def test_the_process_is_confined_before_it_reads_a_secret():
         return int(re.search(r"Seccomp_filters:\s+(\d+)", Path(f"/proc/{process}/status").read_text())[1])
 
     command = [sys.executable, "-m", "keystead", backup_proof.COMMAND]
-    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
+    # The process must run the same source as this one, which may be a copy with a deliberate mistake.
+    source = Path(backup_proof.__file__).parents[2]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, cwd=source) as process:
         try:
             # This is more than a pipe holds, so the process is then reading, and waits for the last byte.
             process.stdin.write(backup_proof.encode_frame(bytes(2**21))[:-1])
