@@ -371,6 +371,27 @@ async def _recover_change(
     await unmark_keys_as_rolled_back(complete, transaction)
 
 
+def identify_change(content: bytes) -> bytes:
+    """Return a digest of a change that stays the same if a recovery puts the change on top of later uses."""
+    return sha256(b"".join(key.head for key in list_key_changes(content)) or content)
+
+
+async def settle_replayed_changes(database: Database, replayed: Container[bytes]) -> None:
+    """Mark the lost changes that a restore has applied as recovered, by ``identify_change``, and release their keys."""
+    affected = await count_changes_by_key(database)
+    async for page in list_lost_changes(database):
+        digests = [lost.digest for lost in page if identify_change(lost.content) in replayed]
+        await database.write(partial(_mark_as_recovered, digests))
+    incomplete = await count_changes_by_key(database)
+    await database.write(partial(mark_keys_as_rolled_back, incomplete.keys()))
+    await database.write(partial(unmark_keys_as_rolled_back, affected.keys() - incomplete.keys()))
+
+
+async def _mark_as_recovered(digests: Iterable[bytes], transaction: Transaction) -> None:
+    for digest in digests:
+        await transaction.execute(_MARK_CHANGE_RECOVERED_SQL, (b"", digest))
+
+
 async def accept_losses(database: Database, now: int) -> int:
     """Give up on recovering the lost changes, start a new period (epoch) of the journal, and return its number.
 

@@ -399,6 +399,20 @@ def test_the_target_reveals_a_rollback_to_a_snapshot_and_restores_the_lost_chang
     assert (host.restore()[0], host.shipper.needs_full_backup) == ("abcde", False)
 
 
+def test_a_backup_from_before_a_recovery_restores_without_the_loss(host):
+    host.take_snapshot()
+    host.ship_each("b")
+    host.return_to_snapshot()
+    with pytest.raises(ChangesStopped):
+        host.ship()
+    host.back_up("careful")
+    host.run(lost_changes.recover_changes(host.database))
+    host.ship()
+    assert host.restore("careful")[0] == "ab"
+    with closing(sqlite3.connect(host.folder / "restored" / "repository.sqlite")) as database:
+        assert database.execute("SELECT recovered FROM lost_changes").fetchall() == [(1,)]
+
+
 def test_after_an_accepted_loss_both_histories_can_be_restored(host):
     host.take_snapshot()
     host.ship_each("b")

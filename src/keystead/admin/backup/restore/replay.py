@@ -51,7 +51,7 @@ from keystead.errors import (
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
-from keystead.persistence import engine, sqlite
+from keystead.persistence import engine, lost_changes, sqlite
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_replay import replay_change
@@ -253,6 +253,8 @@ class _SegmentReplayer:
         self._checkpoint = EMPTY_JOURNAL_CHECKPOINT
         self._already_applied: set[bytes] = set()
         """Digests of the changes that are in the backup and also appear in later journal entries."""
+        self._replayed: set[bytes] | None = None
+        """The applied changes, if the backup was taken while the database had lost some."""
         self._pending_entries: deque[JournalEntry] = deque()
         self._last_applied: JournalEntry | None = None
         self._key_changes = self._keys_until = self._users_until = 0
@@ -265,6 +267,8 @@ class _SegmentReplayer:
         self._checkpoint = await self._journal.read_newest() or EMPTY_JOURNAL_CHECKPOINT
         pending = self._journal.read_changes_after(self._checkpoint.position)
         self._already_applied = {sha256(content) async for content in pending}
+        if await lost_changes.summarize_losses(self._database):
+            self._replayed = set()
         # The identity store and key store registry in the segments come from the shared database, which can be ahead of
         # this host's files. So start from the database's versions.
         stores = {row[0]: row[1] for row in await self._database.fetch(_SELECT_ENCRYPTED_STORES_SQL)}
@@ -299,6 +303,8 @@ class _SegmentReplayer:
         if self._last_applied is not None:
             await self._journal.append([self._last_applied])
             await self._journal.discard_pending()
+        if self._replayed:
+            await lost_changes.settle_replayed_changes(self._database, self._replayed)
         for name, sealed in self._files.replaced_stores.items():
             values = (parse_header(sealed).generation, sealed, name)
             await self._database.write(partial(_execute_statement, _UPDATE_ENCRYPTED_STORE_SQL, values))
@@ -372,6 +378,8 @@ class _SegmentReplayer:
                 f"a change after position {self._checkpoint.position} of the journal conflicts with the stored keys; "
                 "somebody may have edited the database"
             ) from None
+        if self._replayed is not None:
+            self._replayed.update(map(lost_changes.identify_change, changes))
         self._last_applied = entries[-1]
         self._checkpoint = entries[-1].checkpoint
         self._key_changes += len(changes)
