@@ -50,11 +50,11 @@ class ServiceError(KeysteadError):
 
     MAX_MESSAGE_BYTES = 140_000
     """Enough to quote the longest policy, as AWS does, while a whole batch of errors still fits into one message."""
+    _KEPT_CHARACTERS = 16_000
 
     def __init__(self, code: str, message: str | None = None) -> None:
         if message is not None and len(message.encode(errors="replace")) > self.MAX_MESSAGE_BYTES:
-            kept = (self.MAX_MESSAGE_BYTES - len("...")) // 8  # two ends, and up to four bytes for a character
-            message = f"{message[:kept]}...{message[-kept:]}"
+            message = f"{message[: self._KEPT_CHARACTERS]}...{message[-self._KEPT_CHARACTERS :]}"
         super().__init__(code if message is None else f"{code}: {message}")
         self.code = code
         self.message = message
