@@ -13,7 +13,7 @@ from keystead.transport.http.parsing import RequestRejected
 from tests.fuzzing.worst_shapes import MIB, PARSERS
 
 MAX_GROWTH_BYTES = 48 * MIB
-MAX_ERROR_CHARACTERS = 32_768
+MAX_ERROR_BYTES = 140_100  # AWS quotes the longest policy whole
 # These two stop a runaway parser. They are far above the cap, because a parser may report a failed allocation as a
 # syntax error.
 _ADDRESS_SPACE_BYTES = 256 * MIB
@@ -40,7 +40,7 @@ def _measure(name, shape):
     growth, seconds = _read_memory("VmHWM") - before, time.process_time() - started
     print_lines(f"{growth // MIB:4} MiB {seconds:6.3f} s  {name}, {shape}: {outcome[:60]}")
     assert growth <= MAX_GROWTH_BYTES
-    assert len(outcome) <= MAX_ERROR_CHARACTERS
+    assert len(outcome.encode(errors="replace")) <= MAX_ERROR_BYTES
 
 
 def _find_failures(names):
